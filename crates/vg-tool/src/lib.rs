@@ -2,7 +2,9 @@
 //!
 //! One program with LVM2's commands. The name of the program, or else its first argument, selects the command.
 //!
-//! The folders are floors. A file uses its own floor and those below it; `tests/node/walls.sh` checks that.
+//! The folders are layers, listed here from top to bottom. A file may use its own layer and those below it;
+//! `tests/node/walls.sh` checks that. Three types appear everywhere: a `Session` is one run of a command, a `World` is
+//! the result of a scan of all disks, and a `Stop` is the error that ends a command.
 //!
 //! ```text
 //! commands   one file for each command, and the help
@@ -38,7 +40,8 @@ use crate::commands::{help, selection};
 /// stdout is closed.
 pub fn main() -> anyhow::Result<Exit> {
     let line: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    let (program, args) = line.split_first().map_or(("vg-tool", &[][..]), |(program, args)| (program.as_str(), args));
+    let program = line.first().map_or("vg-tool", String::as_str);
+    let args = line.get(1..).unwrap_or_default();
     let called = Path::new(program).file_name().and_then(|name| name.to_str()).unwrap_or("vg-tool");
     let code = match dispatch(called, args) {
         Ok(code) => code,
@@ -61,6 +64,7 @@ fn complain(stop: &Stop) {
     }
 }
 
+/// Finds the command and runs it. `called` is the file name under which the program was started. Returns the exit code.
 fn dispatch(called: &str, args: &[String]) -> Result<u8> {
     if let Some(command) = commands::find(called) {
         return run(command, args);

@@ -41,7 +41,9 @@ pub const fn opt(long: &'static str, short: Option<char>, value: Option<&'static
 /// The options and the arguments of a parsed command line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Options {
+    /// Each option's long name and its value, in the order of the command line. A flag has an empty value.
     given: Vec<(&'static str, String)>,
+    /// The words that are no options.
     pub args: Vec<String>,
 }
 

@@ -7,6 +7,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+/// Whether a question of this command has got no answer in time. All later questions then count as answered with no.
 static HAS_TIMED_OUT: AtomicBool = AtomicBool::new(false);
 
 /// How much a command prints.

@@ -26,7 +26,11 @@ pub const TAG_OPTIONS: &[Opt] = &[
 pub fn settings(options: &Options) -> Result<impl Iterator<Item = &str>> {
     let is_backup_off = options.yes_no("autobackup")? == Some(false);
     let backup = is_backup_off.then_some("backup { backup = 0 archive = 0 }");
-    let mode = match options.value("activationmode").or(options.has("partial").then_some("partial")) {
+    let given_mode = match options.value("activationmode") {
+        None if options.has("partial") => Some("partial"),
+        given => given,
+    };
+    let mode = match given_mode {
         None => None,
         Some("complete") => Some("activation/activation_mode = \"complete\""),
         Some("degraded" | "partial") => Some("activation/activation_mode = \"degraded\""),

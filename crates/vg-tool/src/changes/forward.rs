@@ -55,7 +55,8 @@ pub fn unless_here(session: &Session, mut opened: Opened, lv: &Lv, devices: &[St
     Err(Stop::new(answer.status, format_args!("The command ran on {host}, which has {name} active.")))
 }
 
-/// Sends a command to another host's vg-keeper, and waits for the answer. The inner error says why there was no answer.
+/// Sends a command (an "order") through the cluster key `key` to another host's vg-keeper, and waits for the answer.
+/// The inner error says why there was no answer, in words that follow "vg-keeper".
 ///
 /// # Errors
 /// cluster-join does not answer.

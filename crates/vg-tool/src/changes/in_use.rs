@@ -7,15 +7,18 @@ use crate::args::stop::{Context, Result, Stop};
 use crate::changes::opened::Opened;
 use crate::changes::session::Session;
 use crate::cluster::lock::Cluster;
-use crate::devices::{Mapper, dm_uuid, gate, mappable};
+use crate::devices::{dm_uuid, gate, mappable};
 
 /// Checks that the volumes are active on no host. Other hosts are checked only with `cluster`.
 ///
 /// # Errors
 /// A volume is active. The message says where, and what to do.
-pub fn everywhere(session: &Session, cluster: Option<&mut Cluster>, vg: &Vg, lvs: &[&Lv]) -> Result<()> {
-    here(session, vg, lvs)?;
-    cluster.map_or(Ok(()), |cluster| cluster.check_unlocked(vg, lvs, true))
+pub fn check_inactive(session: &Session, cluster: Option<&mut Cluster>, vg: &Vg, lvs: &[&Lv]) -> Result<()> {
+    check_inactive_here(session, vg, lvs)?;
+    match cluster {
+        Some(cluster) => cluster.check_unlocked(vg, lvs, true),
+        None => Ok(()),
+    }
 }
 
 /// Checks that every active volume of the group is also in `vg`, which comes from a file. Otherwise the extents of that
@@ -23,20 +26,26 @@ pub fn everywhere(session: &Session, cluster: Option<&mut Cluster>, vg: &Vg, lvs
 ///
 /// # Errors
 /// An active volume is missing from `vg`. The message says where it is active.
-pub fn all_others(session: &Session, cluster: Option<&mut Cluster>, vg: &Vg) -> Result<()> {
+pub fn check_active_are_in(session: &Session, cluster: Option<&mut Cluster>, vg: &Vg) -> Result<()> {
     let refuse = |volume: &str, host: &str| {
         Err(Stop::failed(format_args!(
             "Logical volume {volume} is active on {host}, and is not in the file with the metadata backup."
         ))
         .then("Use a newer file, or shut down its domain and remove its device first."))
     };
-    for device in session.mapper().map_or(Ok(Vec::new()), Mapper::list).at("device-mapper")? {
-        if device.uuid.as_ref().and_then(|uuid| uuid.strip_prefix("LVM-")).is_some_and(|ids| is_other(vg, ids)) {
+    let devices = match session.mapper() {
+        Some(mapper) => mapper.list().at("device-mapper")?,
+        None => Vec::new(),
+    };
+    for device in devices {
+        if device.uuid.as_ref().and_then(|uuid| uuid.strip_prefix("LVM-")).is_some_and(|ids| is_unknown_volume(vg, ids))
+        {
             return refuse(&device.name, "this host");
         }
     }
-    for (resource, holder) in cluster.map_or(Ok(Vec::new()), Cluster::granted)? {
-        if is_other(vg, &resource) {
+    let Some(cluster) = cluster else { return Ok(()) };
+    for (resource, holder) in cluster.granted()? {
+        if is_unknown_volume(vg, &resource) {
             return refuse(if holder.note.is_empty() { &resource } else { &holder.note }, &holder.node);
         }
     }
@@ -44,7 +53,7 @@ pub fn all_others(session: &Session, cluster: Option<&mut Cluster>, vg: &Vg) -> 
 }
 
 /// Whether `ids` begins with the id of the group, but names none of the group's volumes.
-fn is_other(vg: &Vg, ids: &str) -> bool {
+fn is_unknown_volume(vg: &Vg, ids: &str) -> bool {
     ids.strip_prefix(vg.id.compact()).is_some_and(|rest| !vg.lvs.iter().any(|lv| rest.starts_with(lv.id.compact())))
 }
 
@@ -53,7 +62,7 @@ fn is_other(vg: &Vg, ids: &str) -> bool {
 ///
 /// # Errors
 /// A volume cannot change now. The message says why, and what to do.
-pub fn or_changeable<'a>(session: &Session, opened: &mut Opened, lvs: &[&'a Lv]) -> Result<Vec<(&'a Lv, Info)>> {
+pub fn check_changeable<'a>(session: &Session, opened: &mut Opened, lvs: &[&'a Lv]) -> Result<Vec<(&'a Lv, Info)>> {
     let vg = opened.vg();
     if let Some(cluster) = &mut opened.cluster {
         // Without device-mapper, this host cannot change a device. So a lock of this host is a reason to refuse too.
@@ -62,7 +71,7 @@ pub fn or_changeable<'a>(session: &Session, opened: &mut Opened, lvs: &[&'a Lv])
     let mut active = Vec::new();
     for lv in lvs {
         if mappable(&vg, vg.root(lv)).is_err() {
-            here(session, &vg, &[lv])?;
+            check_inactive_here(session, &vg, &[lv])?;
         } else if let Some(info) = session.is_active(&vg, lv)?
             && vg.whole(lv).is_none()
         {
@@ -87,14 +96,14 @@ pub fn check_no_gate(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
     Ok(())
 }
 
-/// As [`or_changeable`], but also checks that the active volumes are not open. Returns the active volumes that have no
-/// snapshots, origin or pool. The others cannot be deactivated alone, so their devices are renamed instead.
+/// As [`check_changeable`], but also checks that the active volumes are not open. Returns the active volumes that have
+/// no snapshots, origin or pool. The others cannot be deactivated alone, so their devices are renamed instead.
 ///
 /// # Errors
 /// A volume cannot be renamed now. The message says why, and what to do.
-pub fn or_unused(session: &Session, opened: &mut Opened, lvs: &[&Lv]) -> Result<Vec<Lv>> {
+pub fn check_renamable(session: &Session, opened: &mut Opened, lvs: &[&Lv]) -> Result<Vec<Lv>> {
     let vg = opened.vg();
-    let active = or_changeable(session, opened, lvs)?;
+    let active = check_changeable(session, opened, lvs)?;
     for (lv, _) in &active {
         check_no_gate(session, &vg, lv)?;
     }
@@ -102,11 +111,12 @@ pub fn or_unused(session: &Session, opened: &mut Opened, lvs: &[&Lv]) -> Result<
         return Err(Stop::failed(format_args!("Logical volume {}/{} in use.", vg.name, lv.name))
             .then("Unmount it, or shut down its domain, before you rename it."));
     }
-    Ok(active.into_iter().map(|(lv, _)| lv).filter(|lv| vg.with_dependents(vg.root(lv)).len() == 1).cloned().collect())
+    let is_whole_family = |lv: &&Lv| vg.with_dependents(vg.root(lv)).len() == 1;
+    Ok(active.into_iter().map(|(lv, _)| lv).filter(is_whole_family).cloned().collect())
 }
 
 /// Checks that the volumes have no device on this host.
-fn here(session: &Session, vg: &Vg, lvs: &[&Lv]) -> Result<()> {
+fn check_inactive_here(session: &Session, vg: &Vg, lvs: &[&Lv]) -> Result<()> {
     let Some(mapper) = session.mapper() else { return Ok(()) };
     let devices = mapper.list().at("device-mapper")?;
     for lv in lvs {

@@ -59,6 +59,7 @@ pub fn disk(opened: &Opened, name: &str) -> Result<usize> {
     })
 }
 
+/// The parts of `all` that the arguments `devices` select.
 fn among(opened: &Opened, all: &[Run], devices: &[String]) -> Result<Vec<Run>> {
     let mut named: Vec<Run> = Vec::new();
     for text in devices {

@@ -18,24 +18,31 @@ use crate::devices::{Kernel, Mapper, Nodes, Udev};
 use crate::disks::dev::Filter;
 use crate::disks::groups::{Group, World};
 
+/// The settings and resources of the running command. Nearly every function that changes something takes it.
 #[derive(Debug)]
 pub struct Session {
+    /// The command's name, such as `lvcreate`.
     pub command: &'static str,
     pub options: Options,
     pub conf: Conf,
+    /// Which block devices the command may use.
     pub filter: Filter,
+    /// Prints results and warnings.
     pub say: Say,
     pub host: Host,
+    /// The volumes' names in /dev.
     pub nodes: Nodes,
     /// Test mode: the command checks and prints as usual, and changes no disk, device, key or backup.
     pub is_test: bool,
+    /// `None` unless the command line has `@tag` or `--select`.
     pub selection: Option<Box<dyn Selection>>,
     /// The disks of enrolled domains, as VG/LV, that the user has allowed this command to harm.
     pub confirmed: RefCell<BTreeSet<String>>,
     driver: Rc<Driver>,
 }
 
-/// What `@tag` and `--select` have chosen. They are evaluated as a report is, on a floor above this one.
+/// What `@tag` and `--select` have chosen. This is a trait because the reports evaluate them, and this layer may not
+/// use the reports.
 pub trait Selection: std::fmt::Debug {
     /// As [`World::index_of`]. If several groups have this name, a selection can tell them apart.
     fn index_of(&self, world: &World, name: &str) -> Result<usize>;
@@ -214,6 +221,11 @@ impl Session {
     pub fn warn(&self, world: &World, concerned: impl Fn(&Group) -> bool) {
         let of_groups = world.groups.iter().filter(|group| concerned(group)).flat_map(|group| &group.warnings);
         world.warnings.iter().chain(of_groups).for_each(error);
+    }
+
+    /// Prints only the warnings that are not about a particular group.
+    pub fn warn_of_disks(&self, world: &World) {
+        self.warn(world, |_| false);
     }
 
     /// Reads all disks for a report.

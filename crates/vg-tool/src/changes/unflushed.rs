@@ -1,4 +1,5 @@
-//! The records of volumes that may have lost writes in a failed flush: see [`nines_proto::records::unflushed`].
+//! Clears and updates the cluster's records of failed flushes. Such a record says that a volume may have lost writes,
+//! and cluster-stat reports it until an admin clears it. See [`nines_proto::records::unflushed`].
 
 use lvm2_format::Vg;
 use nines_proto::records::keys::UNFLUSHED;

@@ -1,4 +1,7 @@
-//! Which host has a disk.
+//! Finds out which host a disk is installed in.
+//!
+//! A transport knows only a remote disk's "owner": its own word for the exporting host, which for AoE is an Ethernet
+//! address. The cluster's records map each owner to the name of a node.
 
 use std::collections::BTreeMap;
 

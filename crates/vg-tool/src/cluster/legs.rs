@@ -16,14 +16,18 @@ use replica::changes::Map;
 use super::pause;
 use crate::args::stop::{Result, Stop};
 
+/// The record of one mirrored volume: read from the cluster, changed in memory, and written back by compare-and-set.
 pub struct Record<'a> {
+    /// The volume's name, as `VG/LV`.
     name: String,
+    /// The volume's legs according to the group's metadata.
     mirrored: &'a Mirrored<'a>,
     /// The cluster connection, and the record as it was read. `None`: the group is not clustered.
     cluster: Option<(Client, Stored)>,
+    /// The state of the legs, with this command's changes.
     mirror: Mirror,
     /// A write was refused, because the record has changed since it was read.
-    is_overtaken: bool,
+    has_write_conflict: bool,
 }
 
 impl<'a> Record<'a> {
@@ -39,8 +43,14 @@ impl<'a> Record<'a> {
             let stored = Stored::get(&mut client, &id)?;
             Ok((client, stored))
         };
-        let cluster = if vg.is_clustered() { Some(read().map_err(|why| inaccessible(&name, &why))?) } else { None };
+        let cluster = if vg.is_clustered() {
+            let connected = read().map_err(|why| inaccessible(&name, &why))?;
+            Some(connected)
+        } else {
+            None
+        };
         let mut mirror = cluster.as_ref().map(|(_, stored)| stored.mirror.clone()).unwrap_or_default();
+        // The metadata says which legs exist and what they are called. The stored record supplies their state.
         let leg = |parts: &lvm2_format::mirrored::Leg<'_>| {
             let image = vg.id_of(parts.image);
             let known = mirror.legs.iter().find(|leg| leg.copy.id == image).cloned().unwrap_or_default();
@@ -52,7 +62,7 @@ impl<'a> Record<'a> {
         };
         mirror.legs = mirrored.legs.iter().map(leg).collect();
         mirror.log = mirrored.log.map(|log| vg.id_of(log));
-        Ok(Self { name, mirrored, cluster, mirror, is_overtaken: false })
+        Ok(Self { name, mirrored, cluster, mirror, has_write_conflict: false })
     }
 
     /// Reads the record, and has `edit` change and write it. Both are repeated if vg-keeper has written in between, as it does
@@ -64,7 +74,7 @@ impl<'a> Record<'a> {
         loop {
             let mut record = Self::read(vg, lv, mirrored)?;
             let edited = edit(&mut record);
-            if !record.is_overtaken {
+            if !record.has_write_conflict {
                 return edited;
             }
         }
@@ -85,8 +95,9 @@ impl<'a> Record<'a> {
         self.cluster.as_ref().map_or(0, |(_, stored)| stored.revision)
     }
 
-    /// Tells the volume's next host that its resync has stopped in order at the sector `reached`. That holds only for the
-    /// present revision of the record, which each new table changes. A failure costs only the progress.
+    /// Records for the volume's next host that the resync was stopped cleanly at the sector `reached`. The note is
+    /// valid only for the present revision of the record, which each new table changes. A failure only loses the
+    /// progress.
     pub fn note_pause(&mut self, reached: u64) {
         if let Some((client, Stored { id, revision, .. })) = &mut self.cluster {
             let _ = client.put(&format!("{PAUSED}{id}"), &pause::print(*revision, reached), None, KeyOwner::Cluster);
@@ -99,7 +110,8 @@ impl<'a> Record<'a> {
             return None;
         }
         let (client, stored) = self.cluster.as_mut()?;
-        let entry = client.get(&format!("{PAUSED}{}", stored.id), true).ok()?.1?;
+        let (_, entry) = client.get(&format!("{PAUSED}{}", stored.id), true).ok()?;
+        let entry = entry?;
         client.replace(&entry.key, None, entry.revision).ok()?;
         pause::sector(&entry.value, stored.revision)
     }
@@ -158,9 +170,9 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Notes that the leg `index` is about to get bytes past md, so that no bitmap has a bit for them. Each other leg gets
-    /// a full resync, unless it is in sync and `in_reach`. If `index` is stale, it gets that resync itself. A leg that is
-    /// `in_table` has to leave it for that.
+    /// Notes that the leg `index` is about to be written directly, bypassing md and its bitmaps. Each other leg gets a
+    /// full resync, unless it is in sync and `in_reach`. If `index` is stale, it gets that resync itself. A leg that is
+    /// `in_table` has to leave the kernel's table for its resync. Both slices have an entry for each leg.
     ///
     /// # Errors
     /// The record was not written.
@@ -169,8 +181,8 @@ impl<'a> Record<'a> {
         let mut leaving = Vec::new();
         let is_source = before.legs[index].copy.is_in_sync();
         for (other, leg) in self.mirror.legs.iter_mut().enumerate() {
-            let is_apart = other != index && !(leg.copy.is_in_sync() && in_reach[other]);
-            let needs_resync = if is_source { is_apart } else { other == index };
+            let misses_the_write = other != index && !(leg.copy.is_in_sync() && in_reach[other]);
+            let needs_resync = if is_source { misses_the_write } else { other == index };
             if needs_resync {
                 if in_table[other] {
                     leaving.push(leg.copy.id.clone());
@@ -220,10 +232,12 @@ impl<'a> Record<'a> {
             (Err(why), Some(best), None) => return Err(self.refusal(&why, usable, best)),
         };
         order.retain(|leg| !self.mirror.legs[*leg].has_given_up_writes());
+        // Legs in sync come first. Among equals, those on replaced disks come last.
         order.sort_by_key(|leg| (!self.mirror.legs[*leg].copy.is_in_sync(), self.is_replaced(*leg)));
         Ok(order)
     }
 
+    /// The error if no usable leg has ever had all data.
     fn only_incomplete(&self, leg: usize) -> Stop {
         let name = &self.name;
         let leg = &self.mirror.legs[leg].copy.volume;
@@ -234,6 +248,7 @@ impl<'a> Record<'a> {
             ))
     }
 
+    /// The error if no usable leg is known to be in sync. `first` is the leg that `--accept-stale` would use.
     fn refusal(&self, why: &Unusable, usable: &[bool], first: usize) -> Stop {
         let name = &self.name;
         let Copy { volume: first, since, fill, .. } = &self.mirror.legs[first].copy;
@@ -283,7 +298,7 @@ impl<'a> Record<'a> {
     pub fn put(&mut self) -> Result<()> {
         let Some((client, stored)) = &mut self.cluster else { return Ok(()) };
         let Err(error) = stored.put(client, Some(self.mirror.clone())) else { return Ok(()) };
-        self.is_overtaken = error.refusal().is_some_and(|failure| failure.kind == ErrorKind::Changed);
+        self.has_write_conflict = error.refusal().is_some_and(|failure| failure.kind == ErrorKind::Changed);
         Err(inaccessible(&self.name, &error.with_causes()))
     }
 

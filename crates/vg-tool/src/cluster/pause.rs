@@ -1,4 +1,7 @@
-//! The value of the key `lvm/paused/ID`: the revision of a volume's record, and the sector at which its resync has stopped.
+//! Formats and parses the value of the cluster key `lvm/paused/ID`.
+//!
+//! When a mirrored volume moves to another host during a resync, this key lets that host continue the resync. The value
+//! has the revision of the volume's record, and the sector at which the resync has stopped.
 
 pub fn print(revision: u64, sector: u64) -> String {
     format!("[{revision},{sector}]")

@@ -1,5 +1,8 @@
-//! Keeps a host that misses disks from changing a clustered group against the other hosts, which would lose the group
-//! or those disks by it. See [`nines_proto::records::reach`] for the vote.
+//! Decides whether a host that cannot reach some disks of a clustered group may still change the group.
+//!
+//! Those disks may work on other hosts. A change without them would then cost these hosts the disks, or the whole
+//! group. So every host reports which disks it can read, and the reports are compared like votes. The rules of that
+//! vote are in [`nines_proto::records::reach`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -24,7 +27,9 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Reached {
     name: String,
     group: Id,
+    /// The disks in reach, by their PV ids.
     devices: BTreeMap<Id, Device>,
+    /// The PV ids of the group's other disks.
     pub missing: Vec<Id>,
 }
 
@@ -32,7 +37,9 @@ pub struct Reached {
 #[derive(Debug)]
 pub struct Vote {
     pub views: Views,
+    /// This host's name.
     pub node: String,
+    /// The group's name.
     name: String,
     /// The revision of the keys that the reports are from.
     revision: u64,
@@ -53,7 +60,7 @@ impl Reached {
         reached
     }
 
-    /// Notes that writes to these disks have failed. A disk that can still be read is sick, but in reach.
+    /// Notes that writes to these disks have failed. A disk that can still be read is faulty, but counts as in reach.
     pub fn note_failed(&mut self, disks: &[Id]) {
         let is_readable = |device: &Device| {
             let start = Disk::open(&device.path, false, false).and_then(|disk| disk.read(0, START));
@@ -76,7 +83,7 @@ impl Reached {
             let mut client = Client::connect(None)?;
             let id = self.group.compact();
             let (revision, entries) = client.keys(keys::REACH, false)?;
-            let record = client.get(&keys::group(id), true)?.1;
+            let (_, record) = client.get(&keys::group(id), true)?;
             let record: Group = record.and_then(|entry| serde_json::from_str(&entry.value).ok()).unwrap_or_default();
             let status = client.status()?;
             let views = Views::all(&status, &entries, |_| Some(&record)).remove(id).unwrap_or_default();
@@ -92,7 +99,7 @@ impl Reached {
         })
     }
 
-    /// The vote, if it is not for this host.
+    /// Returns the vote if it goes against this host. `None`: this host may change the group.
     ///
     /// # Errors
     /// The cluster has no majority.
@@ -109,7 +116,10 @@ impl Reached {
     /// # Errors
     /// The vote is not for this host, or the cluster has no majority.
     pub fn check(&self) -> Result<()> {
-        self.lost_vote()?.map_or(Ok(()), |vote| Err(vote.refusal()))
+        match self.lost_vote()? {
+            Some(vote) => Err(vote.refusal()),
+            None => Ok(()),
+        }
     }
 
     /// Waits a few seconds for the vote to change: a missing disk may have failed so recently that its host still

@@ -1,4 +1,8 @@
-//! Finds the volumes that cluster-stat reports, which cannot read the metadata itself.
+//! Collects the volumes of a group that need an admin's attention: lasting or invalid snapshots, and volumes that hold
+//! or have overwritten writes given up by `--accept-stale`.
+//!
+//! cluster-stat reports them, but cannot read the metadata. So these "remarks" go into the cluster's record of the
+//! group.
 
 use lvm2_edit::{INVALID, TRANSIENT, has_overwritten, is_given_up};
 use lvm2_format::{Lv, Vg};
@@ -24,7 +28,7 @@ pub fn remarks(vg: &Vg) -> Option<Remarks> {
     Some(Remarks { seqno: vg.seqno, snapshots, given_up, overwritten })
 }
 
-/// Prefers an invalid snapshot, which can be removed at once.
+/// The one snapshot of `origin` to report. An invalid snapshot is preferred, because it can be removed at once.
 fn snapshot_of(vg: &Vg, origin: &Lv) -> Option<Snapshot> {
     let stores = vg.snapshots_of(origin).into_iter().map(|snapshot| snapshot.store);
     let lasting = stores.filter(|store| has_tag(store, INVALID) || !has_tag(store, TRANSIENT));
@@ -36,6 +40,7 @@ fn has_tag(lv: &Lv, tag: &str) -> bool {
     lv.tags.iter().any(|other| other == tag)
 }
 
+/// The first entries that together fit into [`LONGEST_LIST`] bytes.
 fn limited<T>(entries: impl Iterator<Item = T>, length: impl Fn(&T) -> usize) -> Vec<T> {
     let mut bytes = 0;
     let mut fitting = Vec::new();

@@ -21,6 +21,7 @@ use crate::disks::groups::World;
 pub struct Newest {
     client: Client,
     key: String,
+    /// The key's revision, for the compare-and-set of the next write. 0: the key does not exist.
     revision: u64,
     record: Group,
 }
@@ -34,10 +35,12 @@ impl Newest {
         let key = keys::group(vg.id.compact());
         let mut client = Client::connect(None).map_err(|error| failed(&vg.name, &error))?;
         let (_, entry) = client.get(&key, false).map_err(|error| failed(&vg.name, &error))?;
-        let record = entry.as_ref().map(|entry| serde_json::from_str(&entry.value)).transpose().at(&key)?;
-        Ok(Self { client, key, revision: entry.map_or(0, |entry| entry.revision), record: record.unwrap_or_default() })
+        let Some(entry) = entry else { return Ok(Self { client, key, revision: 0, record: Group::default() }) };
+        let record = serde_json::from_str(&entry.value).at(&key)?;
+        Ok(Self { client, key, revision: entry.revision, record })
     }
 
+    /// How the sequence number of the metadata `vg` compares with the cluster's record.
     #[must_use]
     pub fn standing(&self, vg: &Vg) -> Standing {
         self.record.standing(vg.seqno)
@@ -117,9 +120,8 @@ impl Newest {
     /// # Errors
     /// There is no higher number.
     pub fn renumber(&self, vg: &mut Vg) -> Result<()> {
-        vg.seqno = vg
-            .seqno
-            .max(self.record.begun.checked_add(1).ok_or("the metadata's seqno is at its maximum").at(&vg.name)?);
+        let unused = self.record.begun.checked_add(1).ok_or("the metadata's seqno is at its maximum").at(&vg.name)?;
+        vg.seqno = vg.seqno.max(unused);
         Ok(())
     }
 
@@ -194,7 +196,8 @@ impl Newest {
         }
     }
 
-    /// A node's name outlasts its Ethernet address, which a bond or a new NIC changes.
+    /// Adds up the space of the disks' owners by node name. A name lasts longer than an owner's Ethernet address,
+    /// which changes with a bond or a new NIC.
     fn by_node(
         &mut self,
         owners: BTreeMap<String, Space>,

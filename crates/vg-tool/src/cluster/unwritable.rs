@@ -1,7 +1,8 @@
-//! Disks that can be read but not written, as many SSDs at their end. Such a disk gets neither metadata nor extents, and its
-//! legs are rebuilt. Unlike a missing disk, it still gives its bytes.
+//! Detects disks that can be read but not written, as many worn-out SSDs are. Such a disk gets neither metadata nor
+//! extents, and its legs are rebuilt elsewhere. Unlike a missing disk, it can still supply its data.
 //!
-//! Only a write shows that state. So whoever has a doubt tries one, and the group's key keeps the result for all hosts.
+//! Only a write shows that state. So a command that suspects a disk makes a test write, and stores the result for all
+//! hosts in the cluster's record of the group.
 
 use lvm2_format::{Id, Vg};
 use nines_sys::blk;
@@ -11,8 +12,9 @@ use crate::disks::dev::Disk;
 use crate::disks::groups::{Group, World};
 use crate::disks::scan::Found;
 
-/// Writes the first header of the disk back, which the caller's lock of the group protects. `None`: the disk cannot be
-/// read either. It takes two failures, because a connection can break and return between a read and a write.
+/// Tests whether the disk can be written, by writing its first header back unchanged. The caller must hold the group's
+/// lock. `None`: the disk cannot be read either. Only two failed writes count, because a connection can break and
+/// return between a read and a write.
 fn takes_writes(found: &Found) -> Option<bool> {
     let place = found.label.metadata.first().map_or(0, |area| area.offset);
     let open = |writes| Disk::open(&found.device.path, writes, false);
@@ -27,14 +29,15 @@ fn takes_writes(found: &Found) -> Option<bool> {
     read().map(|_| false)
 }
 
-/// The unwritable disks of a group. Those that have missed a change are tried, and with `again` the recorded ones.
-pub fn find(world: &World, group: &Group, newest: &mut Newest, again: bool) -> Vec<Id> {
+/// The unwritable disks of a group. Tests the disks that have missed a change or that the kernel has as read-only. With
+/// `retest`, also tests those that are recorded as unwritable.
+pub fn find(world: &World, group: &Group, newest: &mut Newest, retest: bool) -> Vec<Id> {
     let mut unwritable = Vec::new();
     for found in group.devices.iter().flatten().map(|at| &world.pvs[*at]) {
         let id = found.label.id;
-        let is_doubtful = newest.is_behind(&id.to_string()) || blk::is_read_only(&found.device.sysfs);
-        let is_due = if newest.is_unwritable(id) { again } else { is_doubtful && !found.is_slow };
-        if is_due && let Some(works) = takes_writes(found) {
+        let is_suspect = newest.is_behind(&id.to_string()) || blk::is_read_only(&found.device.sysfs);
+        let needs_test = if newest.is_unwritable(id) { retest } else { is_suspect && !found.is_slow };
+        if needs_test && let Some(works) = takes_writes(found) {
             newest.note_writable(id, works);
         }
         if newest.is_unwritable(id) {

@@ -1,5 +1,5 @@
 //! The commands, one file each, with its options and its code. A command never uses another command's file. Shared code
-//! is on the floors below.
+//! is in the layers below, such as `changes`.
 
 pub mod help;
 mod lvmconfig;
@@ -55,12 +55,14 @@ use crate::args::options::Opt;
 use crate::args::stop::Result;
 use crate::changes::session::Session;
 
+/// One LVM command: its help texts, its options and its code.
 #[derive(Debug)]
 pub struct Command {
     pub name: &'static str,
     pub about: &'static str,
     /// The arguments, as the help shows them after the name.
     pub usage: &'static str,
+    /// Each example is a command line, and what it does.
     pub examples: &'static [(&'static str, &'static str)],
     /// The command's options, in one or more lists. Some lists belong to several commands.
     pub options: &'static [&'static [Opt]],

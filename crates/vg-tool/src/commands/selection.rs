@@ -26,7 +26,8 @@ struct Selected {
     groups: RefCell<HashMap<Id, Vec<String>>>,
 }
 
-/// What the arguments of a command are, and how many other arguments come before them.
+/// Whether a command's arguments name volumes, groups or disks, and how many other arguments come before them. `None`:
+/// the command takes no tags and no selection from here.
 fn objects_of(command: &str) -> Option<(Scope, usize)> {
     match command {
         "lvchange" | "lvremove" | "vgmknodes" => Some((Scope::Lv, 0)),
@@ -56,9 +57,11 @@ fn name(base: Scope, row: &Row<'_>) -> String {
 /// The selection is wrong, or the command fails.
 pub fn run(command: &Command, mut session: Session) -> Result<u8> {
     let options = &session.options;
-    let picks =
-        |(_, at): &(_, usize)| options.has("select") || options.args.iter().skip(*at).any(|it| it.starts_with('@'));
-    let Some((base, at)) = objects_of(command.name).filter(picks) else { return (command.run)(&session) };
+    let Some((base, at)) = objects_of(command.name) else { return (command.run)(&session) };
+    let has_tag = options.args.iter().skip(at).any(|it| it.starts_with('@'));
+    if !has_tag && !options.has("select") {
+        return (command.run)(&session);
+    }
     check_options(&session)?;
     let (before, args) = options.args.split_at(at);
     let within = before.first().map(|name| crate::changes::target::group(&session, name)).transpose()?;

@@ -44,7 +44,8 @@ impl Effect {
         }
     }
 
-    /// From the bytes that were `written`, and that are read after a short discard and after a long one.
+    /// Classifies a trial. The disk was filled with the byte `written`. `short` was read back after a short discard,
+    /// and `long` after a long one.
     fn of(written: u8, short: &[u8], long: &[u8]) -> Self {
         let is_all = |bytes: &[u8], wanted: u8| bytes.iter().all(|byte| *byte == wanted);
         if !is_all(long, 0) {
@@ -71,6 +72,7 @@ fn scratch(size: u64) -> Option<Range<u64>> {
     (start >= Meta::LENGTH).then_some(start..end)
 }
 
+/// Writes a pattern into the unused part of a leg's metadata volume, discards it, and sees what is read back.
 fn try_out(metadata: &Path) -> io::Result<Effect> {
     const PATTERN: u8 = 0x5a;
     let disk = Disk::open(metadata, true, false)?;

@@ -14,7 +14,7 @@ use crate::args::stop::{Context, Result};
 use crate::cluster::legs::Record;
 
 impl Activation<'_> {
-    /// The leg with which such a volume goes on alone. `None`: the volume is not in that state.
+    /// The index of the one leg for the next table. `None`: the volume does not run on the wrong leg.
     pub(super) fn last_resort(
         &self,
         vg: &Vg,
@@ -23,6 +23,7 @@ impl Activation<'_> {
         top: Option<&Top>,
     ) -> Result<Option<usize>> {
         let current: Vec<_> = (0..mirrored.legs.len()).filter(|index| !record.mirror().is_old(*index)).collect();
+        // The state needs all of these: one leg is in sync, only its gate still works, and md has dropped that leg.
         let &[only] = &current[..] else { return Ok(None) };
         if !top.is_some_and(|top| top.is_raid) {
             return Ok(None);
@@ -52,9 +53,9 @@ impl Activation<'_> {
             Meta::read(&read_start_on_disk(self.world, vg, leg.meta?, Meta::LENGTH).ok()?, vg.sectors(leg.image))
         };
         let events = meta(index).map_or(0, |meta| meta.events);
-        let has_gone_on = |meta: Meta| meta.misses(index) && !meta.is_resyncing && meta.events > events;
+        let ran_without_that_leg = |meta: Meta| meta.misses(index) && !meta.is_resyncing && meta.events > events;
         let has_failed_gate =
             |other: usize| self.state_of(vg, mirrored.legs[other].image, None).is_ok_and(|it| it == State::Failed);
-        (0..mirrored.legs.len()).find(|other| has_failed_gate(*other) && meta(*other).is_some_and(has_gone_on))
+        (0..mirrored.legs.len()).find(|other| has_failed_gate(*other) && meta(*other).is_some_and(ran_without_that_leg))
     }
 }

@@ -6,7 +6,7 @@ use replica::gate::{BEHIND, FOR_STANDBY};
 
 use super::intent::Intent;
 use super::mirror::{legs_uuid, not_shared, top, was_mirrored};
-use super::settle::{Own, Work, active};
+use super::settle::{LayerData, Work, active};
 use super::snapshot::{COW, has_expired, is_merging};
 use super::stack::{Layer, Stack, Table, mappable, possible};
 use super::table::partial;
@@ -25,7 +25,7 @@ impl<'a> Activation<'a> {
     pub fn on(&mut self, lv: &Lv, mode: LvMode) -> Result<()> {
         let result = self.try_on(lv, mode);
         if result.is_err() && self.mapper.take_lost_leg() {
-            // Each activation tries the legs first, so the next one leaves the failed one out.
+            // A leg has failed while the mirror was starting. Each activation tests the legs, so a retry leaves it out.
             return self.try_on(lv, mode);
         }
         result
@@ -38,7 +38,7 @@ impl<'a> Activation<'a> {
         }
         mappable(vg, lv)?;
         if mode == LvMode::Shared && vg.is_clustered() {
-            check_alone(vg, lv)?;
+            check_shareable(vg, lv)?;
             if Mirrored::of(vg, lv).is_some() {
                 return Err(not_shared(vg, lv));
             }
@@ -50,6 +50,7 @@ impl<'a> Activation<'a> {
             // The volume is a snapshot that its read-only origin can do without.
             return Err(partial(vg, lv));
         }
+        // Check that all extents can be mapped before the lock is taken.
         layers.iter().try_for_each(|layer| self.own(layer).map(drop))?;
         if let Some(cluster) = self.cluster.as_deref_mut() {
             cluster.lock_lv(vg, lv, mode)?;
@@ -183,7 +184,7 @@ impl<'a> Activation<'a> {
             )));
         }
         let mut work = self.begin(vg, root)?;
-        self.shed_bits(&mut work, vg, root)?;
+        self.clear_resync_bits(&mut work, vg, root)?;
         self.keep_only(work, root, &others)
     }
 
@@ -309,8 +310,9 @@ impl<'a> Activation<'a> {
         Ok(stack.layers)
     }
 
-    pub(super) fn own(&self, layer: &Layer<'_>) -> Result<Own> {
-        if let Some(present) = self.stranded_store(layer)? {
+    /// Looks up the extents, the disks and the read-only flag for the device of a layer.
+    pub(super) fn own(&self, layer: &Layer<'_>) -> Result<LayerData> {
+        if let Some(present) = self.keep_store_on_missing_disk(layer)? {
             return Ok(present);
         }
         let vg = &self.group.vg;
@@ -321,9 +323,10 @@ impl<'a> Activation<'a> {
         let pvs = if extents.is_empty() { Vec::new() } else { lvm2_edit::disks(vg, lv) };
         let found = pvs.into_iter().filter_map(|pv| Some(&self.world.pvs[self.group.devices[pv]?]));
         let disks = found.filter_map(|pv| Some((pv.device.noted_name()?, pv.identity))).collect();
-        Ok(Own { extents, disks, read_only: layer.read_only.unwrap_or_else(as_volume) })
+        Ok(LayerData { extents, disks, read_only: layer.read_only.unwrap_or_else(as_volume) })
     }
 
+    /// Creates or reloads the devices of `layers`, and resumes the devices that were suspended for that.
     fn build(&self, work: &mut Work<'_>, vg: &Vg, layers: &[Layer<'_>]) -> Result<()> {
         let Some(legs) = layers.iter().find(|layer| layer.table == Table::Mirror) else {
             for layer in layers.iter().filter(|layer| matches!(layer.table, Table::Gate(_))) {
@@ -349,7 +352,8 @@ impl<'a> Activation<'a> {
         });
         // Keep the volume suspended if it is still parked, or if its writes would bypass the mirror's resync or its bitmap.
         // vg-keeper then has it refreshed.
-        if !top.is_parked && !top.has_grown && (built.is_ok() || !self.bypasses_legs(vg, legs.lv)?) {
+        let stays_suspended = top.is_parked || top.has_grown || (built.is_err() && self.bypasses_legs(vg, legs.lv)?);
+        if !stays_suspended {
             work.release();
         }
         built
@@ -377,7 +381,7 @@ impl<'a> Activation<'a> {
 
 /// Checks that several hosts may have the volume active at once. Snapshots and thin pools forbid that, because each
 /// host's kernel keeps their state in its own memory.
-pub fn check_alone(vg: &Vg, lv: &Lv) -> Result<()> {
+pub fn check_shareable(vg: &Vg, lv: &Lv) -> Result<()> {
     let root = vg.root(lv);
     let (what, advice) = if root.is_pool() {
         (format!("belongs to the thin pool {}", root.name), String::new())

@@ -58,7 +58,8 @@ pub fn empty_caches(world: &World, group: &Group, family: &[String]) {
         let Err(error) = file.sync_data() else { continue };
         drop(file);
         say::error(format_args!("WARNING: Cannot flush the write cache of {}: {error}.", device.name()));
-        // A broken connection has cost no cache, and vg-keeper waits for the return of a dead disk.
+        // Record a loss only if the disk still answers. A broken connection loses no cached data, and vg-keeper handles
+        // a dead disk when it returns.
         let answers = blk::Disk::open_killable(&device.path).is_ok_and(|disk| disk.read(0, 4096).is_ok());
         if !answers {
             continue;

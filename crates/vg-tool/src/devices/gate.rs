@@ -24,7 +24,7 @@ const FULL_POOL: &str = "/sys/module/dm_thin_pool/parameters/no_space_timeout";
 const PATH_FAILED: &str = "F";
 
 /// Whether this is the table of a gate.
-pub fn is_one(table: &[Target]) -> bool {
+pub fn is_gate_table(table: &[Target]) -> bool {
     table.iter().any(|target| target.kind == "multipath")
 }
 
@@ -33,7 +33,7 @@ pub fn is_one(table: &[Target]) -> bool {
 /// # Errors
 /// The kernel does not answer.
 pub fn is_there(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<bool> {
-    Ok(mapper.status(&dm_uuid(vg, lv))?.is_some() && is_one(&mapper.table(&dm_uuid(vg, lv))?))
+    Ok(mapper.status(&dm_uuid(vg, lv))?.is_some() && is_gate_table(&mapper.table(&dm_uuid(vg, lv))?))
 }
 
 /// Whether xen-standby holds the writes to the device `uuid`.
@@ -97,7 +97,7 @@ fn table_before_path(mapper: &dyn Mapper, uuid: &str) -> io::Result<Vec<Target>>
 pub fn waits_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Result<bool> {
     for uuid in below(vg, root) {
         let table = table_before_path(mapper, &uuid)?;
-        if is_one(&table) && !passes_errors(&table) && has_word(&mapper.state(&uuid)?, PATH_FAILED) {
+        if is_gate_table(&table) && !passes_errors(&table) && has_word(&mapper.state(&uuid)?, PATH_FAILED) {
             return Ok(true);
         }
     }
@@ -124,7 +124,7 @@ pub fn passes_errors_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Resul
 pub fn remove_unfinished(work: &Work<'_>, vg: &Vg, root: &Lv) -> Result<()> {
     let stores = vg.with_dependents(root).into_iter().map(|lv| dm_uuid(vg, lv) + COW);
     for uuid in below(vg, root).into_iter().chain(stores) {
-        if !is_one(&table_before_path(work.mapper, &uuid).at(&root.name)?) {
+        if !is_gate_table(&table_before_path(work.mapper, &uuid).at(&root.name)?) {
             work.remove(&(uuid + BEHIND))?;
         }
     }

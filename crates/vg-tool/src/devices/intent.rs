@@ -34,6 +34,7 @@ impl Fact {
     }
 }
 
+/// The intent file of one family: its path, and the lines that it has so far.
 #[derive(Debug)]
 pub struct Intent {
     path: PathBuf,
@@ -94,6 +95,7 @@ impl Intent {
         Ok(())
     }
 
+    /// The uuids for which the file records this fact.
     #[must_use]
     pub fn devices(&self, fact: Fact) -> Vec<String> {
         self.text.lines().filter_map(|line| line.strip_prefix(fact.word())).map(str::to_owned).collect()

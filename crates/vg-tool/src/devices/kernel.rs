@@ -18,7 +18,7 @@ use nix::sys::signal::{SigSet, SigmaskHow};
 use replica::mapped;
 
 use super::Mapper;
-use super::patience::Patience;
+use super::bounded_calls::BoundedCalls;
 
 /// The longest wait for udev. udev itself allows three minutes for an event, but a volume can be used long before that.
 const UDEV_TIMEOUT: Duration = Duration::from_secs(30);
@@ -26,10 +26,10 @@ const UDEV_TIMEOUT: Duration = Duration::from_secs(30);
 /// Whether udev creates the names in /dev, and whether commands wait for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Udev {
-    /// Nothing: udev does not run, or leaves these devices alone (`DM_DISABLE_UDEV`).
+    /// udev does not run, or leaves these devices alone (`DM_DISABLE_UDEV`).
     Absent,
     /// udev makes names, and commands do not wait for that (`--noudevsync`).
-    Told,
+    NotAwaited,
     /// udev makes names, and a command waits for that before it unlocks the group.
     Awaited,
 }
@@ -41,7 +41,7 @@ impl Udev {
         let absent = std::env::var_os("DM_DISABLE_UDEV").is_some() || !Cookie::is_answered();
         match (absent, wait) {
             (true, _) => Self::Absent,
-            (false, false) => Self::Told,
+            (false, false) => Self::NotAwaited,
             (false, true) => Self::Awaited,
         }
     }
@@ -51,13 +51,14 @@ impl Udev {
 #[derive(Debug)]
 pub struct Kernel {
     control: Arc<Control>,
-    patience: Patience,
+    calls: BoundedCalls,
     udev: Udev,
+    /// Counts this command's events that udev has not handled yet.
     pending: RefCell<Option<Cookie>>,
     /// Whether this command has removed a device whose names udev may not have removed yet.
     removed: Cell<bool>,
     /// Blocks signals from the first suspend of a device until the group is unlocked.
-    undisturbed: RefCell<Option<Undisturbed>>,
+    blocked_signals: RefCell<Option<BlockedSignals>>,
     suspended: RefCell<Suspended>,
 }
 
@@ -87,15 +88,15 @@ impl Suspended {
 /// A guard that blocks signals until it is dropped. A fatal signal would leave a device suspended, and an interrupted
 /// suspend of a gate would leave the gate unable to queue requests.
 #[derive(Debug)]
-pub struct Undisturbed(SigSet);
+pub struct BlockedSignals(SigSet);
 
-impl Undisturbed {
+impl BlockedSignals {
     pub fn begin() -> io::Result<Self> {
         Ok(Self(SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?))
     }
 }
 
-impl Drop for Undisturbed {
+impl Drop for BlockedSignals {
     fn drop(&mut self) {
         // Restoring the signal mask fails only if the mask is invalid.
         let _ = self.0.thread_set_mask();
@@ -110,12 +111,12 @@ impl Kernel {
     pub fn open(udev: Udev) -> io::Result<Self> {
         let control = Arc::new(Control::open()?);
         Ok(Self {
-            patience: Patience::new(Arc::clone(&control)),
+            calls: BoundedCalls::new(Arc::clone(&control)),
             control,
             udev,
             pending: RefCell::new(None),
             removed: Cell::new(false),
-            undisturbed: RefCell::new(None),
+            blocked_signals: RefCell::new(None),
             suspended: RefCell::default(),
         })
     }
@@ -134,8 +135,8 @@ impl Kernel {
         }
         let event = match self.udev {
             Udev::Absent => Event::OURS,
-            Udev::Told | Udev::Awaited if is_public => Event::NAMED,
-            Udev::Told | Udev::Awaited => Event::HIDDEN,
+            Udev::NotAwaited | Udev::Awaited if is_public => Event::NAMED,
+            Udev::NotAwaited | Udev::Awaited => Event::HIDDEN,
         };
         let result = act(pending.as_ref().map_or(event, |cookie| event.counted(cookie)));
         let has_sent_event = matches!(result, Ok((_, true)));
@@ -154,7 +155,7 @@ impl Kernel {
     /// `TimedOut`: udev has not handled everything in time.
     pub fn finish(&self) -> io::Result<()> {
         self.suspended.take();
-        self.undisturbed.take();
+        self.blocked_signals.take();
         self.settle()
     }
 
@@ -185,35 +186,34 @@ impl Mapper for Kernel {
         const READING_KINDS: [&str; 5] = ["raid", "thin-pool", "thin", "snapshot", "snapshot-merge"];
         if targets.iter().any(|target| READING_KINDS.contains(&target.kind.as_str())) {
             let targets = targets.to_vec();
-            return self.patience.call(uuid, move |control, by| control.load(by, &targets, read_only));
+            return self.calls.call(uuid, move |control, by| control.load(by, &targets, read_only));
         }
         self.control.load(By::Uuid(uuid), targets, read_only)
     }
 
     fn clear(&self, uuid: &str) -> io::Result<()> {
         // A raid table writes its bitmap when it is dropped, even if it has never run.
-        self.patience.call(uuid, |control, by| control.clear(by))
+        self.calls.call(uuid, |control, by| control.clear(by))
     }
 
     fn suspend(&self, uuid: &str, freeze: bool) -> io::Result<()> {
         self.await_gates(uuid)?;
-        let mut undisturbed = self.undisturbed.borrow_mut();
-        if undisturbed.is_none() {
-            *undisturbed = Some(Undisturbed::begin()?);
+        let mut blocked_signals = self.blocked_signals.borrow_mut();
+        if blocked_signals.is_none() {
+            *blocked_signals = Some(BlockedSignals::begin()?);
             // Lock memory: a page fault would hang if this program's file is on the suspended device. Best effort.
             let _ = nines_sys::proc::lock_memory();
         }
         self.suspended.borrow_mut().add(uuid);
         // Type `mirror` queues writes when a leg has failed. A suspend with a flush would fail these writes.
-        self.patience
+        self.calls
             .call(uuid, move |control, by| if freeze { control.suspend(by, true) } else { control.hold(by) })
             .map(drop)
     }
 
     fn resume(&self, uuid: &str, is_public: bool) -> io::Result<Info> {
-        let _undisturbed = Undisturbed::begin()?;
-        let info =
-            self.event(is_public, |event| self.patience.call(uuid, move |control, by| control.swap(by, event)))?;
+        let _blocked_signals = BlockedSignals::begin()?;
+        let info = self.event(is_public, |event| self.calls.call(uuid, move |control, by| control.swap(by, event)))?;
         self.suspended.borrow_mut().remove(uuid);
         Ok(info)
     }
@@ -225,25 +225,25 @@ impl Mapper for Kernel {
     fn remove(&self, uuid: &str, is_public: bool) -> io::Result<()> {
         self.removed.set(true);
         self.event(is_public, |event| {
-            let has_sent_event = self.patience.remove(uuid, move |control, by| control.remove(by, event))?;
+            let has_sent_event = self.calls.remove(uuid, move |control, by| control.remove(by, event))?;
             Ok(((), has_sent_event))
         })
     }
 
     fn is_waiting(&self, uuid: &str) -> bool {
-        self.patience.is_waiting(uuid)
+        self.calls.is_waiting(uuid)
     }
 
     fn await_gates(&self, uuid: &str) -> io::Result<()> {
-        self.patience.await_gates(uuid)
+        self.calls.await_gates(uuid)
     }
 
     fn take_lost_leg(&self) -> bool {
-        self.patience.take_lost_leg()
+        self.calls.take_lost_leg()
     }
 
     fn has_failed_a_start(&self, id: &str) -> bool {
-        self.patience.has_failed(id)
+        self.calls.has_failed_at_start(id)
     }
 
     fn state(&self, uuid: &str) -> io::Result<Vec<Target>> {

@@ -14,9 +14,11 @@ use super::{Activation, clear_on_disk};
 use crate::args::stop::Result;
 use crate::cluster::legs::Record;
 
+/// The reason that is recorded for the other legs when a new mirror has had to start with one leg.
 const FIRST_START: &str = "a disk was missing at the mirror's first start";
-/// Seconds between md's passes over the bitmap. With its own 5, each burst of a guest's writeback finds its regions clean, and
-/// waits for the bitmaps. A longer time leaves more to resync after a crash: fivenines-speed(7) has both sides.
+/// Seconds between the passes in which md clears bits in its bitmap. With md's default of 5, each burst of a guest's
+/// writeback has to wait until its bits are set again. A longer time leaves more to resync after a crash. See
+/// fivenines-speed(7).
 const DAEMON_SLEEP_SECONDS: u32 = 30;
 
 impl Activation<'_> {
@@ -35,9 +37,14 @@ impl Activation<'_> {
         let sectors = vg.sectors(lv);
         let is_running = places.is_some();
         let count = usable.len();
-        let may_grow = former.is_some_and(|top| top.has_grown || top.synced.1 != sectors);
-        let is_needed = may_grow || places != Some(count) || needs_metas(record.mirror(), &usable, is_running);
-        let mut starts = if is_needed { self.read_starts(vg, mirrored, &mut usable) } else { vec![Vec::new(); count] };
+        let may_grow = former.is_some_and(|top| {
+            let (_, total_sectors) = top.synced;
+            top.has_grown || total_sectors != sectors
+        });
+        let must_read_metadata = may_grow || places != Some(count) || needs_metas(record.mirror(), &usable, is_running);
+        // For each leg the first bytes of its metadata volume: md's superblock and bitmap. Empty if they were not read.
+        let mut starts =
+            if must_read_metadata { self.read_starts(vg, mirrored, &mut usable) } else { vec![Vec::new(); count] };
         self.renumber(vg, mirrored, &mut starts)?;
 
         let mut metas: Vec<_> = starts.iter().map(|bytes| Meta::read(bytes, sectors)).collect();
@@ -49,6 +56,7 @@ impl Activation<'_> {
             }
         }
         let has_superblock = |index: usize| Meta::events(&starts[index]).is_some();
+        // A leg that has run alone has a note with the time in place of a superblock. Find the latest such note.
         let last_alone = (0..count).filter_map(|index| Some((Meta::ran_alone(&starts[index])?, index))).max();
         // If the cluster has lost its record, only the note shows which leg has the newest writes. The kernel would take leg 0.
         if let Some((_, index)) = last_alone
@@ -71,7 +79,7 @@ impl Activation<'_> {
         let is_empty = |index: usize| known[index].copy.state.is_incomplete();
         let is_new = |index: usize| index == first || !has_superblock(index) || is_empty(index) || is_behind(index);
         // The volume has never run as a mirror. The kernel writes the first superblocks only if all legs are there.
-        if is_needed && known[first].copy.is_in_sync() && metas[first].is_none() && (0..count).all(is_new) {
+        if must_read_metadata && known[first].copy.is_in_sync() && metas[first].is_none() && (0..count).all(is_new) {
             if legs.len() < count {
                 return Ok((self.prepare_alone(vg, mirrored, record, first)?, Kind::Mirror));
             }
@@ -85,14 +93,16 @@ impl Activation<'_> {
             }
         }
 
-        // Go on with a resync that has stopped in order.
+        // Continue a resync that was stopped cleanly.
         let found = Found { legs: &legs, metas: &metas, is_running, sectors, now: now() };
         let reached = match former {
             None => record.take_pause(),
             Some(top) if top.places == count => top.recovered(),
             Some(_) => None,
         };
-        if let Some((reached, plan)) = reached.zip(resume(record.mirror(), &found)) {
+        if let Some(reached) = reached
+            && let Some(plan) = resume(record.mirror(), &found)
+        {
             let mut resumed = starts.clone();
             if resumed.iter_mut().all(|start| Meta::resume_at(start, reached)) {
                 record.write(plan.loading.clone(), &plan.legs)?;

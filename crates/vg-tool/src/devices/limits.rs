@@ -13,8 +13,10 @@ use crate::disks::groups::Group;
 #[must_use]
 pub fn may_activate(conf: &Conf, vg: &Vg, lv: &Lv) -> bool {
     // If the host has tags but no `volume_list`, it may activate only volumes that have one of its tags.
-    let default = || (!conf.tags().is_empty()).then(|| vec!["@*"]);
-    conf.list("activation", "volume_list").or_else(default).is_none_or(|list| matches(conf, &list, vg, lv))
+    match conf.list("activation", "volume_list") {
+        Some(list) => matches(conf, &list, vg, lv),
+        None => conf.tags().is_empty() || matches(conf, &["@*"], vg, lv),
+    }
 }
 
 /// Whether the volume is activated by `-aay`, as it is when the host starts.
@@ -48,6 +50,7 @@ pub fn check_complete(conf: &Conf, group: &Group, lv: &Lv) -> Result<()> {
     Ok(())
 }
 
+/// Whether the list `key` in lvm.conf has the volume. `None`: that list is not set.
 fn listed(conf: &Conf, key: &str, vg: &Vg, lv: &Lv) -> Option<bool> {
     conf.list("activation", key).map(|list| matches(conf, &list, vg, lv))
 }

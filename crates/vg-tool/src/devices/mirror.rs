@@ -17,7 +17,7 @@ use nines_sys::dm::Info;
 use replica::gate::BEHIND;
 use replica::host_raid::{GROWS, Health, LEGS, Plan, SyncAction, Top, WHOLE, maps_legs};
 
-use super::kernel::Undisturbed;
+use super::kernel::BlockedSignals;
 use super::settle::Work;
 use super::stack::{Layer, Stack, Table};
 use super::unfit::{self, Unfit};
@@ -27,7 +27,7 @@ use crate::args::values::LvMode;
 use crate::cluster::legs::Record;
 use crate::cluster::lock::Cluster;
 
-/// How often a table with the setting [`GROWS`] is replaced.
+/// A mirror that grows first gets a temporary table with the setting [`GROWS`]. This limits the tries to replace it.
 const MAX_GROWTH_RELOADS: u32 = 5;
 const NO_KEEPER: &str = "vg-keeper does not run. Until it does, requests wait if a disk fails.";
 
@@ -46,7 +46,9 @@ pub fn top(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> Result<Option<Top>> {
     if Mirrored::of(vg, lv).is_none() || mapper.status(&uuid).at(&lv.name)?.is_none() {
         return Ok(None);
     }
-    Ok(Top::read(&mapper.table(&uuid).at(&lv.name)?, &mapper.state(&uuid).at(&lv.name)?))
+    let table = mapper.table(&uuid).at(&lv.name)?;
+    let state = mapper.state(&uuid).at(&lv.name)?;
+    Ok(Top::read(&table, &state))
 }
 
 /// Whether a volume is linear in the metadata, but still has a table with legs in the kernel.
@@ -73,6 +75,7 @@ impl<'a> Stack<'a> {
         Table::Mirror
     }
 
+    /// The layers of one part: its extents, and in a clustered group a gate in front of them.
     fn part(&self, part: &'a Lv) -> Vec<Layer<'a>> {
         if !self.vg.is_clustered() {
             return vec![self.own(part, Table::Extents)];
@@ -103,6 +106,7 @@ impl State {
 #[derive(Clone, Copy)]
 struct Known<'a> {
     record: &'a Record<'a>,
+    /// For each leg, why it cannot be used, or `None` if it can. Empty before the legs were tried.
     unfit: &'a [Option<Unfit>],
 }
 
@@ -197,7 +201,7 @@ impl Activation<'_> {
     ) -> Result<bool> {
         let lv = layer.lv;
         // Block signals: an exit between the two writes of the record would cost a full resync.
-        let _undisturbed = Undisturbed::begin().at(&lv.name)?;
+        let _blocked_signals = BlockedSignals::begin().at(&lv.name)?;
         let running = top(self.mapper, vg, lv)?;
         let state = |part: &Lv| self.state_of(vg, part, running.as_ref());
         let mut record = Record::read(vg, lv, mirrored)?;
@@ -219,7 +223,7 @@ impl Activation<'_> {
             if !is_start {
                 return stop;
             }
-            match self.give_back(vg, lv, mirrored, &before) {
+            match self.replace_failed_source(vg, lv, mirrored, &before) {
                 Ok(()) => stop,
                 Err(also) => stop.then(also.message),
             }
@@ -305,7 +309,8 @@ impl Activation<'_> {
         if !vg.is_clustered() {
             return Ok(false);
         }
-        let Some((legs, working)) = legs.zip(working) else { return Ok(false) };
+        let Some(legs) = legs else { return Ok(false) };
+        let Some(working) = working else { return Ok(false) };
         let table = self.mapper.table(&working).at(&lv.name)?;
         Ok(!table.iter().any(|target| target.params.split(' ').any(|word| word == numbers(&legs))))
     }
@@ -345,7 +350,9 @@ impl Activation<'_> {
         let is_suspended = self.mapper.status(&uuid).at(&lv.name)?.is_some_and(|info| info.suspended);
         let mut is_same = !is_suspended && self.length(&uuid)? == vg.sectors(lv) && !record.is_outdated();
         is_same &= !top.has_grown;
-        is_same &= !top.is_raid || (top.places, top.max_rate) == (mirrored.legs.len(), mirrored.max_rate);
+        if top.is_raid {
+            is_same &= top.places == mirrored.legs.len() && top.max_rate == mirrored.max_rate;
+        }
         // Faster reads are no reason to interrupt a resync or a scrub.
         let legs: Vec<_> = (0..mirrored.legs.len()).collect();
         if top.action == SyncAction::Idle && top.whole_legs() == legs.len() {
@@ -362,6 +369,7 @@ impl Activation<'_> {
         Ok(is_same)
     }
 
+    /// For each leg, whether the next table can have it.
     fn usable(
         &self,
         vg: &Vg,

@@ -2,25 +2,26 @@
 //! group a host locks a volume before it makes the devices, and unlocks it after it has removed them.
 //!
 //! ```text
-//! family     on, off, gate, refresh: which volumes of a family are to be active
-//! stack      the layers that these volumes need; `table`, `snapshot`, `thin` and `mirror` have those of each kind
-//! legs       chooses the legs of a mirrored volume, and writes their record and metadata
-//! moving     the device of a volume whose extents move to another disk
-//! park       the device of a mirrored volume while its domain moves
-//! dropped    chooses a leg when md and the cluster have each given up another one
-//! discards   lets a mirror pass discards only if they leave its legs equal
-//! ending     keeps the orderly end of a mirror from looking like a crash
-//! written    where a mirrored volume was written since its last backup
-//! settle     makes the kernel's devices agree with the layers
-//! intent     lets the next command finish the work of a killed command
-//! unfit      legs whose disks are there, but cannot be used now
-//! reads      keeps the reads of a mirror on this host
-//! gate       the device in which failed requests wait
-//! flush      lets a volume take flushes on every host
-//! patience   keeps a command from waiting at a gate for good
-//! kernel     device-mapper and udev
+//! family          on, off, gate, refresh: which volumes of a family are to be active
+//! stack           the layers that these volumes need; `table`, `snapshot`, `thin` and `mirror` have those of each kind
+//! legs            chooses the legs of a mirrored volume, and writes their record and metadata
+//! moving          the device of a volume whose extents move to another disk
+//! park            the device of a mirrored volume while its domain moves
+//! dropped         chooses a leg when md and the cluster have each given up another one
+//! discards        lets a mirror pass discards only if they leave its legs equal
+//! ending          keeps the clean shutdown of a mirror from looking like a crash
+//! written         where a mirrored volume was written since its last backup
+//! settle          makes the kernel's devices agree with the layers
+//! intent          lets the next command finish the work of a killed command
+//! unfit           legs whose disks are there, but cannot be used now
+//! reads           keeps the reads of a mirror on this host
+//! gate            the device in which failed requests wait
+//! flush           lets a volume take flushes on every host
+//! bounded_calls   limits how long a device-mapper call waits for a gate
+//! kernel          device-mapper and udev
 //! ```
 
+mod bounded_calls;
 mod discards;
 mod dropped;
 mod ending;
@@ -36,7 +37,6 @@ mod mirror;
 mod moving;
 mod nodes;
 mod park;
-mod patience;
 mod reads;
 mod settle;
 mod signature;
@@ -62,7 +62,7 @@ use crate::cluster::lock::Cluster;
 use crate::disks::groups::{Group, World};
 pub use first::FirstActivation;
 pub use intent::Intent;
-pub use kernel::{Kernel, Udev, Undisturbed};
+pub use kernel::{BlockedSignals, Kernel, Udev};
 pub use mirror::{legs_uuid, numbers, top};
 pub use moving::{Writes, held};
 pub use nodes::Nodes;
@@ -105,16 +105,17 @@ pub trait Mapper {
         Ok(())
     }
 
-    /// Whether the first table of a mirror was given up because a leg failed, since this was last asked.
+    /// Whether the start of a mirror was aborted because a leg failed, since the last call of this function.
     fn take_lost_leg(&self) -> bool {
         false
     }
 
-    /// Whether this command has given up such a table because of the part with this id.
+    /// Whether this command has aborted the start of a mirror because the part with this id failed.
     fn has_failed_a_start(&self, _id: &str) -> bool {
         false
     }
 
+    /// How full the device is. `None`: its target reports no usage.
     fn usage(&self, uuid: &str) -> io::Result<Option<Usage>> {
         Ok(self.state(uuid)?.first().and_then(Usage::of))
     }

@@ -44,6 +44,7 @@ impl Activation<'_> {
         Ok(None)
     }
 
+    /// Whether the device's live table maps exactly the extents that the metadata gives `lv`.
     fn maps(&self, uuid: &str, lv: &Lv) -> Result<bool> {
         let trimmed = |target: Target| Target { params: target.params.trim_end().into(), ..target };
         let wanted = targets(self.world, self.group, lv, flush::sink)?;
@@ -102,7 +103,9 @@ pub struct Writes<'a> {
     pub uuid: String,
     /// The `program_id` under which device-mapper's statistics list the counted range.
     program: String,
+    /// The id that the kernel has given to the counted range.
     region: String,
+    /// The counters as they were last read.
     seen: Vec<Area>,
 }
 

@@ -7,7 +7,7 @@ use replica::gate::BEHIND;
 use replica::host_raid::{LEGS, Top};
 use replica::kernel_log::{Gap, KernelLog};
 
-use super::family::check_alone;
+use super::family::check_shareable;
 use super::mirror::top;
 use super::stack::{Layer, Stack, Table, possible};
 use super::written::Written;
@@ -41,7 +41,7 @@ impl Activation<'_> {
             Some(mirrored) if vg.is_clustered() => mirrored,
             _ => return Err(Stop::failed(format_args!("Logical volume {name} is not mirrored in a clustered group."))),
         };
-        check_alone(vg, lv)?;
+        check_shareable(vg, lv)?;
         // A domain must not migrate to a host where its requests would wait for ever.
         if !limits::may_activate(self.conf, vg, lv) {
             return Err(Stop::failed(format_args!(
@@ -53,7 +53,8 @@ impl Activation<'_> {
         }
 
         let stack = Stack::new(vg, self.mapper);
-        let parked = Table::Line(Top::parked(vg.sectors(lv), flush::sink().at(&name)?));
+        let sink = flush::sink().at(&name)?;
+        let parked = Table::Line(Top::parked(vg.sectors(lv), sink));
         let real = Layer { is_forced: true, read_only: Some(false), ..stack.inner(lv, LEGS, parked) };
         let own = stack.own(lv, Table::line(vg.sectors(lv), "linear", format!("{} 0", real.uuid)));
         let mut work = self.begin(vg, lv)?;
@@ -66,7 +67,7 @@ impl Activation<'_> {
         let reached = top(self.mapper, vg, lv)?.and_then(|top| resumable_sector(&top));
 
         work.pause(&front, false)?;
-        self.shed_bits(&mut work, vg, lv)?;
+        self.clear_resync_bits(&mut work, vg, lv)?;
         let written = Written::read(self.mapper, vg, lv);
         work.build(vg, to_build, |layer| self.own(layer))?;
         self.mapper.suspend(&front, false).at(&name)?;

@@ -1,5 +1,6 @@
-//! Keeps the reads of a clustered `raid1` volume off the network: if this host has a leg, the others are write-mostly.
-//! The marks are only in the table, so each host sets its own.
+//! Keeps the reads of a clustered `raid1` volume off the network. If this host has a leg on a disk of its own, the
+//! remote legs are marked write-mostly, so md avoids reading from them. The marks are only in the kernel's table and
+//! not in the metadata, so each host sets its own.
 
 use lvm2_edit::disks;
 use lvm2_format::Vg;
@@ -14,8 +15,9 @@ impl Activation<'_> {
     /// Those of `legs` that are on other hosts. Empty if all are, because then md may as well read from all.
     pub(super) fn remote_legs(&self, vg: &Vg, mirrored: &Mirrored<'_>, legs: &[usize]) -> Vec<usize> {
         let devices = self.world.devices_of(vg);
-        let is_far = |pv: &usize| devices[*pv].is_none_or(|at| self.world.pvs[at].device.remote_address().is_some());
-        let is_remote = |index: &usize| disks(vg, mirrored.legs[*index].image).iter().any(is_far);
+        let is_remote_or_missing =
+            |pv: &usize| devices[*pv].is_none_or(|at| self.world.pvs[at].device.remote_address().is_some());
+        let is_remote = |index: &usize| disks(vg, mirrored.legs[*index].image).iter().any(is_remote_or_missing);
         if !vg.is_clustered() || mirrored.kind != Kind::Raid1 || legs.iter().all(is_remote) {
             return Vec::new();
         }

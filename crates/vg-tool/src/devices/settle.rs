@@ -29,7 +29,7 @@ pub struct Work<'a> {
 }
 
 /// What a layer's device needs from its volume: the mapping of the extents, their disks, and the read-only flag.
-pub struct Own {
+pub struct LayerData {
     /// The table for [`Table::Extents`].
     pub extents: Vec<Target>,
     /// The disks that `extents` maps.
@@ -42,15 +42,22 @@ impl Work<'_> {
     ///
     /// # Errors
     /// The kernel refuses a step.
-    pub fn build(&mut self, vg: &Vg, layers: &[Layer<'_>], own: impl Fn(&Layer<'_>) -> Result<Own>) -> Result<()> {
+    pub fn build(
+        &mut self,
+        vg: &Vg,
+        layers: &[Layer<'_>],
+        own: impl Fn(&Layer<'_>) -> Result<LayerData>,
+    ) -> Result<()> {
         // Build all tables first, so that a missing disk is noticed before any device has changed.
-        let owns = layers.iter().map(own).collect::<Result<Vec<_>>>()?;
+        let mappings = layers.iter().map(own).collect::<Result<Vec<_>>>()?;
         // Check against the disks of all layers: extents may move to another layer, such as behind a new gate.
-        let disks: Disks = owns.iter().flat_map(|own| own.disks.clone()).collect();
+        let disks: Disks = mappings.iter().flat_map(|own| own.disks.clone()).collect();
         layers.iter().try_for_each(|layer| self.check_disks(vg, layer, &disks))?;
+        // The `major:minor` of each layer that is done, by uuid, for the tables of the layers above it.
         let mut numbers = HashMap::new();
+        // The device of the previous layer, which a gate is built on.
         let mut last = (0, 0);
-        for (layer, own) in layers.iter().zip(owns) {
+        for (layer, own) in layers.iter().zip(mappings) {
             let targets = match &layer.table {
                 Table::Part if self.mapper.status(&layer.uuid).at(&layer.name)?.is_none_or(|it| !it.live_table) => {
                     continue;
@@ -99,6 +106,7 @@ impl Work<'_> {
         Ok(())
     }
 
+    /// Creates, renames, reloads or resumes the device of one layer, as far as needed. Returns the device's status.
     fn layer(&mut self, name: &str, layer: &Layer<'_>, targets: &[Target], read_only: bool) -> Result<Info> {
         let mapper = self.mapper;
         let uuid = &layer.uuid;
@@ -133,6 +141,7 @@ impl Work<'_> {
         Ok(Info { name: layer.name.clone(), ..info })
     }
 
+    /// Whether the layer's device can keep its live table.
     fn is_current(&self, layer: &Layer<'_>, targets: &[Target]) -> std::io::Result<bool> {
         if layer.is_forced {
             return Ok(false);
@@ -142,7 +151,7 @@ impl Work<'_> {
         }
         let live = self.mapper.table(&layer.uuid)?;
         if let Table::Gate(length) = &layer.table
-            && gate::is_one(&live)
+            && gate::is_gate_table(&live)
         {
             return gate::stays(self.mapper, &layer.uuid, &live, *length);
         }
@@ -171,7 +180,7 @@ impl Work<'_> {
     /// The kernel refuses.
     pub fn pause(&mut self, uuid: &String, freeze: bool) -> Result<()> {
         let Some(info) = self.mapper.status(uuid).at(uuid)?.filter(|info| info.live_table) else { return Ok(()) };
-        if gate::is_one(&self.mapper.table(uuid).at(&info.name)?) {
+        if gate::is_gate_table(&self.mapper.table(uuid).at(&info.name)?) {
             return Ok(());
         }
         self.intent.note(Fact::Paused, std::slice::from_ref(uuid))?;
@@ -185,7 +194,7 @@ impl Work<'_> {
             if !info.suspended {
                 continue;
             }
-            let resumed = self.mapper.clear(&uuid).and_then(|()| self.mapper.resume(&uuid, is_own(&info)));
+            let resumed = self.mapper.clear(&uuid).and_then(|()| self.mapper.resume(&uuid, has_plain_uuid(&info)));
             if let Err(error) = resumed {
                 crate::args::say::error(format_args!("WARNING: {} stays suspended: {error}", info.name));
             }
@@ -215,9 +224,9 @@ impl Work<'_> {
         let Some(info) = self.mapper.status(uuid).at(uuid)? else { return Ok(()) };
         // Remove the names first. If they outlived the device, they would point to the next device with its number.
         self.remove_names(&info).at(&info.name)?;
-        let polling = Polling::new(if is_own(&info) { Duration::ZERO } else { CLOSE_TIMEOUT }, RETRY_DELAY);
+        let polling = Polling::new(if has_plain_uuid(&info) { Duration::ZERO } else { CLOSE_TIMEOUT }, RETRY_DELAY);
         loop {
-            let Err(error) = self.mapper.remove(uuid, is_own(&info)) else {
+            let Err(error) = self.mapper.remove(uuid, has_plain_uuid(&info)) else {
                 mapped::release(uuid).at(&info.name)?;
                 return self.mapper.note_disks(uuid, &Disks::new()).at(&info.name);
             };
@@ -251,14 +260,14 @@ impl Work<'_> {
 }
 
 /// Whether the device has a volume's uuid without a suffix: `LVM-` and two ids.
-fn is_own(info: &Info) -> bool {
+fn has_plain_uuid(info: &Info) -> bool {
     info.uuid.len() == 4 + 2 * 32
 }
 
 /// Whether the device may have the name `/dev/VG/LV`. A part of a pool has it while it is active by itself.
 fn has_path(info: &Info) -> bool {
     let is_pool_part = info.uuid.ends_with("-tmeta") || info.uuid.ends_with("-tdata");
-    is_own(info) || (is_pool_part && info.read_only)
+    has_plain_uuid(info) || (is_pool_part && info.read_only)
 }
 
 /// The group and the volume in the device's name `/dev/VG/LV`, if it may have one.

@@ -37,12 +37,12 @@ const KNOWN: &[Signature] = &[
 ];
 
 /// The number of bytes at the start of a disk that must be read to find all signatures in `KNOWN`.
-pub const REACH: u64 = 0x1_0048;
+pub const SIGNATURE_SPAN: u64 = 0x1_0048;
 
 /// The superblocks of md that may be at the end of a disk of `size` bytes.
 #[must_use]
 pub fn at_end(size: u64) -> Vec<Signature> {
-    let places = crate::disks::dev::md::places_at_end(size).filter(|(offset, _)| *offset >= REACH);
+    let places = crate::disks::dev::md::places_at_end(size).filter(|(offset, _)| *offset >= SIGNATURE_SPAN);
     places.map(|(offset, magic)| signature("linux_raid_member", offset, magic)).collect()
 }
 
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn a_signature_is_found_where_it_belongs_and_nowhere_else() {
-        let mut disk = vec![0; usize::try_from(REACH).unwrap()];
+        let mut disk = vec![0; usize::try_from(SIGNATURE_SPAN).unwrap()];
         assert_eq!(find(&disk), []);
         disk[1080..1082].copy_from_slice(b"\x53\xef");
         disk[0x1_0040..].copy_from_slice(b"_BHRfS_M");

@@ -14,13 +14,15 @@ use lvm2_format::{Lv, Vg};
 use nines_sys::dm::{Target, Usage};
 use replica::gate::BEHIND;
 
-use super::settle::Own;
+use super::settle::LayerData;
 use super::stack::{Layer, Stack, Table};
 use super::wipe::invalidate_on_disk;
 use super::{Activation, Mapper, dm_uuid, working_uuid};
 use crate::args::stop::{Context, Result};
 
+/// The suffix of the device that maps an origin's own data.
 pub const REAL: &str = "-real";
+/// The suffix of the device that maps a snapshot's copy-on-write store.
 pub const COW: &str = "-cow";
 
 impl<'a> Stack<'a> {
@@ -51,7 +53,7 @@ impl<'a> Stack<'a> {
                 continue;
             }
             let cow = Layer { read_only: Some(false), ..self.inner(snapshot.store, COW, Table::Extents) };
-            if self.can_wait(snapshot) && self.mapper.status(&cow.uuid).at(&cow.name)?.is_none() {
+            if self.can_start_without(snapshot) && self.mapper.status(&cow.uuid).at(&cow.name)?.is_none() {
                 continue;
             }
             let params = format!("{below} {} P {}", cow.uuid, snapshot.chunk);
@@ -71,7 +73,7 @@ impl<'a> Stack<'a> {
 
     /// Whether the snapshot's disk is missing, and its family can start without it. Nothing writes to a read-only origin, so
     /// the snapshot is still valid when its disk returns.
-    fn can_wait(&self, snapshot: Snapshot<'_>) -> bool {
+    fn can_start_without(&self, snapshot: Snapshot<'_>) -> bool {
         let is_missing = disks(self.vg, snapshot.store).iter().any(|pv| self.missing.contains(&self.vg.pvs[*pv].id));
         is_missing && self.vg.is_clustered() && !snapshot.origin.is_writeable() && !snapshot.is_merging
     }
@@ -93,7 +95,7 @@ impl<'a> Stack<'a> {
 impl Activation<'_> {
     /// The present table of `layer`, if that maps the extents of an active snapshot whose disk is missing. It stays as it
     /// is, so that the origin can still get new tables: it may have to drop or to rebuild a leg on the same disk.
-    pub(super) fn stranded_store(&self, layer: &Layer<'_>) -> Result<Option<Own>> {
+    pub(super) fn keep_store_on_missing_disk(&self, layer: &Layer<'_>) -> Result<Option<LayerData>> {
         let vg = &*self.group.vg;
         if layer.table != Table::Extents || vg.snapshot(layer.lv).is_none() || !self.is_missing(vg, layer.lv) {
             return Ok(None);
@@ -103,7 +105,7 @@ impl Activation<'_> {
         }
         let trimmed = |target: Target| Target { params: target.params.trim_end().into(), ..target };
         let extents = self.mapper.table(&layer.uuid).at(&layer.name)?.into_iter().map(trimmed).collect();
-        Ok(Some(Own { extents, disks: self.mapper.disks(&layer.uuid), read_only: false }))
+        Ok(Some(LayerData { extents, disks: self.mapper.disks(&layer.uuid), read_only: false }))
     }
 
     /// Writes the invalid flag into the on-disk header of each invalid snapshot of `origin`. The kernel cannot do that

@@ -24,6 +24,7 @@ const KINDS: &[&str] = &["striped", "snapshot", "thin-pool", "thin", "raid1", "m
 #[derive(Debug, Clone)]
 pub struct Layer<'a> {
     pub lv: &'a Lv,
+    /// The device's name in /dev/mapper.
     pub name: String,
     pub uuid: String,
     pub table: Table,
@@ -39,6 +40,7 @@ pub struct Layer<'a> {
     pub is_forced: bool,
 }
 
+/// What the device-mapper table of a layer consists of.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Table {
     /// The volume's own extents.
@@ -68,6 +70,7 @@ pub struct Stack<'a> {
     /// The ids of the group's missing disks.
     pub missing: Vec<Id>,
     pub layers: Vec<Layer<'a>>,
+    /// How deep [`Self::volume`] has recursed. The limit stops a cycle in damaged metadata.
     depth: usize,
 }
 
@@ -142,10 +145,10 @@ impl<'a> Stack<'a> {
         }
         let mut behind =
             Layer { pauses: own.pauses.clone(), follows: own.follows, ..self.inner(lv, BEHIND, own.table.clone()) };
-        if self.new_gate.is_none_or(|gated| gated.id != lv.id)
-            && self.mapper.status(&behind.uuid).at(&own.name)?.is_none()
-            && !self.loses_legs(&own)?
-        {
+        let gets_new_gate = self.new_gate.is_some_and(|gated| gated.id == lv.id);
+        let needs_gate =
+            gets_new_gate || self.mapper.status(&behind.uuid).at(&own.name)?.is_some() || self.loses_legs(&own)?;
+        if !needs_gate {
             self.layers.push(own);
             return Ok(());
         }

@@ -16,6 +16,7 @@ use super::stack::{Layer, Stack, Table};
 use super::{Activation, dm_uuid, own_uuid, working_uuid};
 use crate::args::stop::{Context, Result, Stop};
 
+/// The suffix of the device that has a pool's `thin-pool` target.
 pub const TPOOL: &str = "-tpool";
 
 impl<'a> Stack<'a> {
@@ -26,8 +27,10 @@ impl<'a> Stack<'a> {
             return Ok(uuid);
         }
         self.check_parts_are_free(pool, &uuid)?;
-        let metadata = self.volume(self.named_by(pool, "metadata")?)?;
-        let data = self.volume(self.named_by(pool, "pool")?)?;
+        let metadata_volume = self.named_by(pool, "metadata")?;
+        let metadata = self.volume(metadata_volume)?;
+        let data_volume = self.named_by(pool, "pool")?;
+        let data = self.volume(data_volume)?;
         let features = [
             (pool.number("zero_new_blocks") != Some(1), " skip_block_zeroing"),
             (pool.text("discards") == Some("ignore"), " ignore_discard"),
@@ -43,7 +46,8 @@ impl<'a> Stack<'a> {
         Ok(uuid)
     }
 
-    /// A pool cannot start on the read-only device of a part that is active by itself. `uuid` is that of its target.
+    /// Refuses to start a pool while its data or metadata volume is active by itself, and so read-only. `uuid` names
+    /// the pool's `-tpool` device.
     fn check_parts_are_free(&self, pool: &Lv, uuid: &str) -> Result<()> {
         for part in self.vg.parts(pool) {
             if self.mapper.status(&own_uuid(self.vg, part)).at(&part.name)?.is_some_and(|info| info.read_only)
@@ -60,8 +64,10 @@ impl<'a> Stack<'a> {
     }
 
     pub(super) fn thin(&mut self, lv: &'a Lv) -> Result<Table> {
-        let pool = self.pool(self.named_by(lv, "thin_pool")?)?;
-        Ok(Table::line(self.vg.sectors(lv), "thin", format!("{pool} {}", self.number(lv, "device_id")?)))
+        let pool_volume = self.named_by(lv, "thin_pool")?;
+        let pool = self.pool(pool_volume)?;
+        let device_id = self.number(lv, "device_id")?;
+        Ok(Table::line(self.vg.sectors(lv), "thin", format!("{pool} {device_id}")))
     }
 }
 
@@ -99,12 +105,12 @@ impl Work<'_> {
             .then("The group's metadata is not that of this pool. See vgcfgrestore --list."));
         }
         for message in messages {
-            let (text, done_before) = match message {
+            let (text, errno_if_already_done) = match message {
                 Message::Delete(id) => (format!("delete {id}"), Errno::ENODATA),
                 Message::Create(thin) => (self.creation(vg, thin)?, Errno::EEXIST),
             };
             match self.mapper.message(&uuid, &text).map(drop) {
-                Err(error) if error.raw_os_error() == Some(done_before as i32) => {}
+                Err(error) if error.raw_os_error() == Some(errno_if_already_done as i32) => {}
                 sent => sent.at(format_args!("Thin pool {name}: {text}"))?,
             }
         }

@@ -1,5 +1,7 @@
-//! Legs whose disks are there, and that a table of a clustered `raid1` volume must do without all the same: the disk cannot
-//! be written, or is so slow that it would hold a start up, or the leg's long resync has to wait for its turn.
+//! Finds the legs of a clustered `raid1` volume that must stay out of its next table although their disks are present.
+//!
+//! Such a leg is called "unfit". Its disk fails or cannot be written, or is so slow that it would delay the volume's
+//! start. Or the leg needs a long resync, and this host already runs as many resyncs as it may.
 
 use std::cell::LazyCell;
 
@@ -25,18 +27,22 @@ const SLOW_LEG_REST_SECONDS: u64 = 60;
 /// A resync by the bitmap is long from this many bytes on: ten seconds at 1 Gbit/s.
 const LONG_RESYNC_BYTES: u64 = 1 << 30;
 
+/// Why a leg is left out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unfit {
     /// Its superblock or its bitmap cannot be read or written. It counts as missing.
     Failing,
+    /// Its disk can only be read.
     Unwritable,
+    /// Its disk is slow, and another leg has the data.
     Slow,
-    /// See [`RESYNCS`]. vg-keeper takes it in when its turn has come.
+    /// Its resync waits, because [`RESYNCS`] others are running. vg-keeper adds the leg later.
     Waiting,
 }
 
 impl Activation<'_> {
-    /// Tries the legs that `enter` the table. Slow ones are left out only at a start, and beside a sound leg in sync.
+    /// Tests the legs for which `enter` is true, which are about to join the table. Returns for each leg why it is
+    /// unfit, or `None`. A slow leg is left out only when the volume starts, and only if a working leg is in sync.
     pub(super) fn unfit(
         &self,
         vg: &Vg,
@@ -56,13 +62,17 @@ impl Activation<'_> {
         }
         let has_source = quick.iter().any(|index| unfit[*index].is_none() && known.legs[*index].copy.is_in_sync());
         for index in slow {
-            unfit[index] = self.recorded(vg, &legs[index]).or(has_source.then_some(Unfit::Slow));
+            unfit[index] = match self.recorded(vg, &legs[index]) {
+                None if has_source => Some(Unfit::Slow),
+                recorded => recorded,
+            };
         }
         unfit
     }
 
-    /// Marks the legs among those that `enter` the table which need a long resync, if this host has no turn free.
-    /// A new leg has its turn from the command that has made it, and a resync that has begun on another host keeps its own.
+    /// Marks the joining legs that need a long resync as [`Unfit::Waiting`], if this host has no free slot for a
+    /// resync. A new leg never waits, because the command that made it has got a slot. Nor does a resync that has begun
+    /// elsewhere.
     pub(super) fn note_waiting(
         &self,
         vg: &Vg,
@@ -78,12 +88,9 @@ impl Activation<'_> {
             enter[*index] && !copy.state.is_incomplete() && copy.fill.is_none()
         };
         let has_source = fit.iter().any(|index| known.legs[*index].copy.is_in_sync());
-        if fit.len() < 2
-            || !has_source
-            || !fit.iter().any(may_wait)
-            || !vg.is_clustered()
-            || mirrored.kind != Kind::Raid1
-        {
+        let has_resync_to_delay = fit.len() >= 2 && has_source && fit.iter().any(may_wait);
+        let is_clustered_raid1 = vg.is_clustered() && mirrored.kind == Kind::Raid1;
+        if !has_resync_to_delay || !is_clustered_raid1 {
             return;
         }
         let sectors = vg.sectors(mirrored.legs[0].image);
@@ -137,12 +144,14 @@ impl Activation<'_> {
         self.disks_of(vg, part).iter().any(is_slow)
     }
 
+    /// [`Unfit::Unwritable`], if the cluster has recorded that for a disk of the leg.
     fn recorded(&self, vg: &Vg, leg: &Leg<'_>) -> Option<Unfit> {
         let mut disks = leg.parts().flat_map(|part| self.disks_of(vg, part));
         disks.any(|disk| self.group.unwritable.contains(&disk.label.id)).then_some(Unfit::Unwritable)
     }
 
-    /// Writes the first block of a leg's metadata back, which no table may be using.
+    /// Tests a leg by writing the first block of its metadata back. No table may be using the leg. `None`: the leg
+    /// works.
     fn try_leg(&self, vg: &Vg, leg: &Leg<'_>) -> Option<Unfit> {
         if let Some(unfit) = self.recorded(vg, leg) {
             return Some(unfit);
@@ -172,7 +181,13 @@ impl Activation<'_> {
 
     /// A start has failed before the volume got any request. If that is because its source has just failed, a leg that was
     /// in sync `before` takes its place. Otherwise the volume would wait for a dead disk beside a sound one.
-    pub(super) fn give_back(&self, vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, before: &Mirror) -> Result<()> {
+    pub(super) fn replace_failed_source(
+        &self,
+        vg: &Vg,
+        lv: &Lv,
+        mirrored: &Mirrored<'_>,
+        before: &Mirror,
+    ) -> Result<()> {
         let mut record = Record::read(vg, lv, mirrored)?;
         let former = (0..before.legs.len()).filter(|index| before.legs[*index].copy.is_in_sync());
         let (others, sources): (Vec<_>, Vec<_>) = former.partition(|index| record.mirror().is_old(*index));
@@ -189,7 +204,7 @@ impl Activation<'_> {
 /// Records why the `unfit` legs are stale, if a `usable` leg is in sync.
 ///
 /// # Errors
-/// None is, because the leg in sync cannot be written.
+/// No usable leg is in sync, because the in-sync leg cannot be written.
 pub fn note(record: &mut Record<'_>, unfit: &[Option<Unfit>], usable: &[bool], accepts_stale: bool) -> Result<()> {
     let legs = record.legs_mut();
     let has_source = legs.iter().zip(usable).any(|(leg, usable)| *usable && leg.copy.is_in_sync());

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use lvm2_format::{Lv, Segment, Vg};
 
-use super::signature::{REACH, at_end, find};
+use super::signature::{SIGNATURE_SPAN, at_end, find};
 use crate::args::say::{Say, ask};
 use crate::args::stop::{Context, Result, Stop};
 use crate::disks::dev::foreign::{self, Mark};
@@ -110,7 +110,7 @@ fn place<'a>(world: &'a World, vg: &Vg, lv: &Lv, segment: &Segment) -> Result<(&
 pub fn wipe_signatures(path: &Path, what: &str, search: Search, yes: bool, say: Say) -> Result<()> {
     let disk = Disk::open(path, true, false).at(path.display())?;
     let name = path.display();
-    let mut there = find(&disk.read(0, REACH).at(&name)?);
+    let mut there = find(&disk.read(0, SIGNATURE_SPAN).at(&name)?);
     for last in at_end(disk.size()) {
         if disk.read(last.offset, last.magic.len() as u64).at(&name)? == last.magic {
             there.push(last);

@@ -1,5 +1,8 @@
-//! Hands the map of a raid1 volume's changes from one activation to the next, see [`replica::changes`]. A failure here
-//! costs only the map: the next backup then reads everything.
+//! Keeps track of which regions of a raid1 volume were written since its last backup, for incremental backups.
+//!
+//! While the volume is active, the kernel counts the writes. At a deactivation they are added to a map in the cluster,
+//! which the next activation continues (see [`replica::changes`]). A failure here only loses the map: the next backup
+//! then reads the whole volume.
 
 use std::io;
 
@@ -10,6 +13,7 @@ use replica::changes::{Counters, Map};
 
 use super::{Mapper, legs_uuid, top};
 
+/// The kernel's write counters on the device that combines the volume's legs.
 pub fn counters<'a>(
     mapper: &'a dyn Mapper,
     vg: &Vg,
@@ -35,18 +39,22 @@ pub struct Written {
 }
 
 impl Written {
-    /// Nothing may write to the volume any more. The counters of a parked volume lack the writes of other hosts.
+    /// Adds the kernel's counters to the cluster's map, in memory. Nothing may write to the volume any more.
+    ///
+    /// `None`: there is no map to keep, or the volume is parked, so that its counters lack the writes of other hosts.
     pub fn read(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> Option<Self> {
         let counters = counters(mapper, vg, lv);
         let id = vg.id_of(lv);
         if !vg.is_clustered() || lv.kind() != "raid1" || !counters.exist() {
             return None;
         }
-        if top(mapper, vg, lv).ok()??.is_parked {
+        let Ok(Some(status)) = top(mapper, vg, lv) else { return None };
+        if status.is_parked {
             return None;
         }
         let mut client = Client::connect(None).ok()?;
-        let map = counters.add_to(Map::get(&mut client, &id, false)?)?;
+        let stored = Map::get(&mut client, &id, false)?;
+        let map = counters.add_to(stored)?;
         Some(Self { client, id, map })
     }
 

@@ -16,7 +16,7 @@ use crate::disks::backup::write_file;
 
 /// The most bytes that a clustered group has in the archive. Each file has the whole group, and the more guests there are,
 /// the more often it changes.
-const MOST_BYTES: u64 = 64 << 20;
+const MAX_ARCHIVE_BYTES: u64 = 64 << 20;
 
 /// Saves the metadata of a group in the archive, before the group is changed.
 ///
@@ -30,11 +30,14 @@ pub fn archive(conf: &Conf, host: &Host, vg: &Vg) -> Result<()> {
     let dir = conf.archive_dir();
     let mut kept = files(&dir, &vg.name);
     let index = kept.last().map_or(0, |(index, _)| index + 1);
-    let unique = u32::from_le_bytes(Host::new_id()?.as_bytes()[..4].try_into().unwrap_or_default()) & 0x7fff_ffff;
+    // The file's name ends with a random number of 31 bits.
+    let random = Host::new_id()?;
+    let unique = u32::from_le_bytes(random.as_bytes()[..4].try_into().unwrap_or_default()) & 0x7fff_ffff;
     let description = format!("Created *before* executing '{}'", host.command);
     let text = to_file(vg, &host.origin(&description));
     // Old files go first, because they may have filled the disk.
-    expire(conf, &mut kept, if vg.is_clustered() { MOST_BYTES.saturating_sub(text.len() as u64) } else { u64::MAX });
+    let room = if vg.is_clustered() { MAX_ARCHIVE_BYTES.saturating_sub(text.len() as u64) } else { u64::MAX };
+    expire(conf, &mut kept, room);
     let written = write_file(&dir, &format!("{}_{index:05}-{unique}.vg", vg.name), &text);
     let is_full =
         || statvfs(&dir).is_ok_and(|disk| disk.blocks_available() * disk.fragment_size() <= text.len() as u64);
@@ -74,11 +77,14 @@ fn expire(conf: &Conf, kept: &mut Vec<(u64, PathBuf)>, room: u64) {
     let limit = SystemTime::now().checked_sub(Duration::from_secs(days.saturating_mul(86_400)));
     let mut bytes = 0;
     // The file that is about to be written is the newest.
-    for (newer, (_, path)) in (1..).zip(kept.drain(..).rev()) {
+    for (newer_files, (_, path)) in (1..).zip(kept.drain(..).rev()) {
         let Ok(file) = fs::metadata(&path) else { continue };
         bytes += file.len();
-        let is_expired = file.modified().ok().zip(limit).is_some_and(|(made, limit)| made < limit);
-        if newer >= min && (bytes > room || is_expired) {
+        let is_expired = match (file.modified(), limit) {
+            (Ok(modified), Some(limit)) => modified < limit,
+            _ => false,
+        };
+        if newer_files >= min && (bytes > room || is_expired) {
             let _ = fs::remove_file(&path);
         }
     }

@@ -13,10 +13,10 @@ use crate::disks::scan::Found;
 const LARGEST_AREA: u64 = 256 << 20;
 
 /// Counts the group's disks as missing if they are free now, or belong to another group.
-pub fn give_up_lost(group: &mut Group, pvs: &[Found]) {
+pub fn mark_departed_as_missing(group: &mut Group, pvs: &[Found]) {
     for device in &mut group.devices {
         let Some(pv) = device.map(|index| &pvs[index]) else { continue };
-        let fate = match taken(pv, &group.vg) {
+        let fate = match new_owner(pv, &group.vg) {
             Some(other) => format!("belongs to VG {} now", other.name),
             None if was_released(pv) && !is_rolled_back(pv, &group.vg) => {
                 format!("has left VG {}, whose metadata on the other disks is outdated", group.vg.name)
@@ -29,7 +29,7 @@ pub fn give_up_lost(group: &mut Group, pvs: &[Found]) {
 }
 
 /// The group that a physical volume belongs to now. `None`: it still belongs to `vg`, or to no group.
-fn taken<'p>(pv: &'p Found, vg: &Vg) -> Option<&'p Vg> {
+fn new_owner<'p>(pv: &'p Found, vg: &Vg) -> Option<&'p Vg> {
     let mut texts = pv.areas.iter().filter_map(|area| area.text.as_deref());
     if texts.clone().any(|text| text.id == vg.id) {
         return None;
@@ -40,9 +40,10 @@ fn taken<'p>(pv: &'p Found, vg: &Vg) -> Option<&'p Vg> {
 /// Whether a disk was removed from a group: it is free, but once had metadata. A replacement disk that has the id of a
 /// lost disk is free too, but never had metadata.
 fn was_released(pv: &Found) -> bool {
-    let tells = pv.label.extension.as_ref().is_some_and(|extension| extension.version >= EXTENSION_VERSION);
+    // Only a label with this version of the extension says whether the disk is in use.
+    let has_used_flag = pv.label.extension.as_ref().is_some_and(|extension| extension.version >= EXTENSION_VERSION);
     let is_empty = pv.areas.iter().all(|area| area.text.is_none() && area.problem.is_none());
-    tells && !pv.label.is_used() && is_empty && pv.areas.iter().any(|area| area.was_written)
+    has_used_flag && !pv.label.is_used() && is_empty && pv.areas.iter().any(|area| area.was_written)
 }
 
 /// Whether a released disk is older than `vg`: it has joined the group again, and then got an earlier image of itself.
@@ -95,8 +96,9 @@ pub fn check_unshared(world: &World, group: &Group) -> Result<()> {
 /// Warns of disks that are smaller than the metadata says, in LVM2's words.
 pub fn warn_of_sizes(group: &mut Group, pvs: &[Found]) {
     let before = group.warnings.len();
-    for (pv, found) in group.vg.pvs.iter().zip(&group.devices).filter_map(|(pv, at)| Some((pv, &pvs[(*at)?]))) {
-        group.warnings.extend(shrunk(&found.device, pv.dev_size));
+    for (pv, device) in group.vg.pvs.iter().zip(&group.devices) {
+        let Some(index) = *device else { continue };
+        group.warnings.extend(shrunk(&pvs[index].device, pv.dev_size));
     }
     if group.warnings.len() > before {
         let name = &group.vg.name;

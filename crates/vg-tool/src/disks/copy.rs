@@ -63,7 +63,10 @@ impl Side {
             let text = fs::read_to_string(format!("/sys/dev/block/{}:{}/{file}", major(device), minor(device))).ok()?;
             text.split_whitespace().nth(index)?.parse().ok()
         };
-        Some([field("inflight", 1)?, field("stat", 6)?, field("stat", 13)?])
+        let writes_in_flight = field("inflight", 1)?;
+        let sectors_written = field("stat", 6)?;
+        let sectors_discarded = field("stat", 13)?;
+        Some([writes_in_flight, sectors_written, sectors_discarded])
     }
 
     fn zero(&self, offset: u64, length: usize) -> io::Result<()> {
@@ -81,8 +84,13 @@ impl Side {
 /// A read of `from` or a write to `to` fails.
 pub fn copy(from: &Side, to: &Side, zeros: Zeros, progress: &Progress) -> Result<u64> {
     let size = from.size()?;
-    let [next, done, data] = [0; 3].map(AtomicU64::new);
-    let next = || Some(next.fetch_add(BLOCK as u64, Relaxed)).filter(|offset| *offset < size);
+    let next_offset = AtomicU64::new(0);
+    let done = AtomicU64::new(0);
+    let data = AtomicU64::new(0);
+    let next = || {
+        let offset = next_offset.fetch_add(BLOCK as u64, Relaxed);
+        if offset < size { Some(offset) } else { None }
+    };
     in_parallel(THREADS, BLOCK, next, |offset, memory| {
         let block = &mut memory[..usize::try_from(size - offset).map_or(BLOCK, |left| left.min(BLOCK))];
         let not_zeros = copy_block(from, to, zeros, offset, block)?;
@@ -130,6 +138,7 @@ pub fn in_parallel<B>(
     })
 }
 
+/// Copies the bytes at `offset` through the buffer `block`. Returns how many of them were data and not zeros.
 fn copy_block(from: &Side, to: &Side, zeros: Zeros, offset: u64, block: &mut [u8]) -> Result<u64> {
     from.file.read_exact_at(block, offset).at(format_args!("{}: cannot read at byte {offset}", from.name))?;
     let is_zero: Vec<bool> = block.chunks(PIECE).map(|piece| piece == &ZEROS[..piece.len()]).collect();

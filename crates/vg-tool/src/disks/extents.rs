@@ -1,4 +1,4 @@
-//! Finds the bytes of a volume on its disks.
+//! Finds where a volume's bytes lie on its disks, so that they can be read and written without activating the volume.
 
 use lvm2_format::vg::Area;
 use lvm2_format::{Lv, Mapping, Vg};
@@ -7,7 +7,8 @@ use md_format::extents::{Extents, Segment};
 use super::groups::World;
 
 impl World {
-    /// `None`: the volume is not linear, or one of its disks is missing.
+    /// The byte ranges of a linear volume on its disks. `None`: the volume is not linear, or one of its disks is
+    /// missing.
     pub fn extents(&self, vg: &Vg, lv: &Lv) -> Option<Extents> {
         self.striped_extents(vg, lv).filter(|extents| extents.0.iter().all(|segment| segment.stripes.len() == 1))
     }

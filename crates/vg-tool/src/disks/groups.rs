@@ -20,7 +20,9 @@ use crate::disks::stamps::is_replaced;
 /// The result of a scan of all disks.
 #[derive(Debug, Default)]
 pub struct World {
+    /// All block devices that pass the filter, with or without a label.
     pub devices: Vec<Device>,
+    /// The devices that are physical volumes.
     pub pvs: Vec<Found>,
     /// The volume groups, ordered by name.
     pub groups: Vec<Group>,
@@ -66,19 +68,22 @@ impl World {
     pub fn scan_quickly(conf: &Conf, filter: &Filter) -> Self {
         if replica::slow::is_any() {
             let world = Self::scan_with(conf, filter, Found::slow);
-            let is_whole = (0..world.pvs.len()).all(|pv| !world.pvs[pv].is_slow || world.group_of(pv).is_some());
-            if is_whole {
+            let all_slow_disks_have_a_group =
+                (0..world.pvs.len()).all(|pv| !world.pvs[pv].is_slow || world.group_of(pv).is_some());
+            if all_slow_disks_have_a_group {
                 return world;
             }
         }
         Self::scan(conf, filter)
     }
 
+    /// Whether the scan has skipped a disk because it is slow.
     #[must_use]
     pub fn has_slow(&self) -> bool {
         self.pvs.iter().any(|pv| pv.is_slow)
     }
 
+    /// Scans the devices. A device for which `known` has a result is not read.
     fn scan_with(conf: &Conf, filter: &Filter, known: fn(&Device) -> Option<Found>) -> Self {
         let mut devices = dev::candidates(conf, filter);
         let mut texts = Texts::new(Checks::of(conf));
@@ -93,9 +98,9 @@ impl World {
             let content = texts.scan(device);
             let pv = if let Ok(Content::PhysicalVolume(pv)) = &content { Some(pv) } else { None };
             // Use the disks of clustered groups even if the devices file lacks them: LVM2 never lists them there.
-            let is_pooled =
+            let is_in_clustered_group =
                 pv.is_some_and(|pv| pv.areas.iter().flat_map(|area| &area.text).any(|vg| vg.is_clustered()));
-            if !is_pooled && !filter.lists(device, pv.map(|pv| pv.label.id)) {
+            if !is_in_clustered_group && !filter.lists(device, pv.map(|pv| pv.label.id)) {
                 device.part_of = Some(Whole::Unlisted);
                 continue;
             }
@@ -178,7 +183,10 @@ impl World {
         let group = &mut self.groups[at];
         let others = group.devices.iter().flatten().map(|pv| &self.pvs[*pv]).filter(|pv| !disks.contains(&pv.label.id));
         let mut texts = others.flat_map(|pv| &pv.areas).flat_map(|area| &area.text);
-        group.unsettled &= disks.is_empty() || texts.any(|text| *text != group.vg);
+        if !disks.is_empty() {
+            let a_writable_disk_differs = texts.any(|text| *text != group.vg);
+            group.unsettled &= a_writable_disk_differs;
+        }
         group.unwritable = disks;
     }
 
@@ -222,6 +230,7 @@ impl Group {
     }
 }
 
+/// Sorts the physical volumes into groups, and collects the warnings about duplicates and damaged metadata.
 fn assemble(found: Vec<Found>) -> World {
     let mut warnings = Vec::new();
     let newest = newest(&found);
@@ -257,6 +266,7 @@ fn assemble(found: Vec<Found>) -> World {
     World { devices: Vec::new(), pvs, groups, duplicates, unreadable: Vec::new(), warnings }
 }
 
+/// The metadata with the highest sequence number for each group id.
 fn newest(found: &[Found]) -> BTreeMap<Id, Rc<Vg>> {
     let mut newest: BTreeMap<Id, Rc<Vg>> = BTreeMap::new();
     for text in found.iter().flat_map(|pv| &pv.areas).filter_map(|area| area.text.as_ref()) {
@@ -276,7 +286,7 @@ struct Fit {
 }
 
 /// Chooses between devices with the same id: the device that fits the metadata best, or else the one that
-/// LVM2 scans first.
+/// LVM2 scans first. Returns the chosen devices, and then the rejected duplicates.
 fn choose(found: Vec<Found>, newest: &BTreeMap<Id, Rc<Vg>>, warnings: &mut Vec<String>) -> (Vec<Found>, Vec<Found>) {
     let mut chosen: Vec<Found> = Vec::new();
     let mut others = Vec::new();
@@ -299,7 +309,8 @@ fn choose(found: Vec<Found>, newest: &BTreeMap<Id, Rc<Vg>>, warnings: &mut Vec<S
         } else {
             "device was seen first"
         };
-        let wins = (mine, chosen[at].device.scan_order()) > (theirs, pv.device.scan_order());
+        let is_scanned_first = pv.device.scan_order() < chosen[at].device.scan_order();
+        let wins = mine > theirs || (mine == theirs && is_scanned_first);
         let loser = if wins { std::mem::replace(&mut chosen[at], pv) } else { pv };
         let id = loser.label.id;
         warnings.push(format!("WARNING: Not using device {} for PV {id}.", loser.device.name()));
@@ -309,6 +320,7 @@ fn choose(found: Vec<Found>, newest: &BTreeMap<Id, Rc<Vg>>, warnings: &mut Vec<S
     (chosen, others)
 }
 
+/// Finds the disks of the group whose newest metadata is `vg`, and notes where they contradict that metadata.
 fn group(vg: &Rc<Vg>, pvs: &[Found], by_id: &HashMap<Id, usize>, duplicates: &[Found]) -> Group {
     let name = vg.name.clone();
     let devices: Vec<Option<usize>> = vg.pvs.iter().map(|pv| by_id.get(&pv.id).copied()).collect();
@@ -323,7 +335,7 @@ fn group(vg: &Rc<Vg>, pvs: &[Found], by_id: &HashMap<Id, usize>, duplicates: &[F
         is_foreign: false,
         vg: Rc::clone(vg),
     };
-    claims::give_up_lost(&mut group, pvs);
+    claims::mark_departed_as_missing(&mut group, pvs);
 
     // Compare the text on each disk with the newest one.
     let mut newest_on: Option<String> = None;

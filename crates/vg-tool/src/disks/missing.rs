@@ -45,14 +45,16 @@ pub fn check_change(world: &World, group: &Group, new: &Vg) -> Result<()> {
     // A disk that now belongs to another group is found by its PV id, but counts as missing in this group.
     let was_missing = |id| group.vg.pvs.iter().zip(&group.devices).any(|(pv, device)| pv.id == id && device.is_none());
     let may_be_missing = |pv: &Pv| pv.flags.has("MISSING") || (new.is_clustered() && was_missing(pv.id));
-    let is_unfit =
-        |(pv, device): &(&Pv, Option<usize>)| if device.is_some() { was_missing(pv.id) } else { !may_be_missing(pv) };
-    if let Some((pv, _)) = new.pvs.iter().zip(world.devices_of(new)).find(is_unfit) {
-        return Err(Stop::failed(format_args!("{}: physical volume {} not found", pv.device, pv.id)));
+    for (pv, device) in new.pvs.iter().zip(world.devices_of(new)) {
+        let blocks_change = if device.is_some() { was_missing(pv.id) } else { !may_be_missing(pv) };
+        if blocks_change {
+            return Err(Stop::failed(format_args!("{}: physical volume {} not found", pv.device, pv.id)));
+        }
     }
     if group.missing().is_empty() {
         return Ok(());
     }
+    // Give the old volumes their new names, so that a mere rename does not count as a change below.
     let mut renamed = Vg::clone(&group.vg);
     let names: HashMap<_, _> = new.lvs.iter().map(|lv| (lv.id, &lv.name)).collect();
     for lv in &mut renamed.lvs {
@@ -60,7 +62,7 @@ pub fn check_change(world: &World, group: &Group, new: &Vg) -> Result<()> {
             lv.name.clone_from(name);
         }
     }
-    // The holder of a lost copy only takes over extents that were in use.
+    // A holder is a volume that keeps the extents of a lost copy. It gets no new extents, so it needs no check.
     let is_taken_over = |holder: &Lv| renamed.lvs.iter().any(|lv| lv.segments == holder.segments);
     let holders: Vec<_> = Lost::all(new).filter(|lost| is_taken_over(lost.holder)).map(|lost| lost.holder.id).collect();
     let changed = changed_volumes(new, &renamed).into_iter();

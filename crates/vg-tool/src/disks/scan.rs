@@ -29,6 +29,7 @@ pub struct Found {
     /// The device's size in bytes, according to the kernel.
     pub size: u64,
     pub label: Label,
+    /// Tells this disk from a replacement that has the same id.
     pub identity: Identity,
     pub areas: Vec<Area>,
     /// The disk is slow, so it was not read and has no `areas`. See [`replica::slow`].
@@ -41,7 +42,10 @@ impl Found {
     pub fn slow(device: &Device) -> Option<Self> {
         let start = replica::slow::first_block(&device.sysfs)?;
         let label = Label::find(&start).ok()?;
-        let identity = Some(Identity::of(&label, &start)).filter(|identity| identity.life != Life::Unused)?;
+        let identity = Identity::of(&label, &start);
+        if identity.life == Life::Unused {
+            return None;
+        }
         Some(Self {
             device: device.clone(),
             size: device.size * 512,
@@ -93,7 +97,9 @@ thread_local! {
 #[derive(Debug)]
 pub struct Texts {
     checks: Checks,
+    /// The texts that this scan has found.
     read: Parsed,
+    /// The texts of the previous scan that this scan has not met yet.
     former: Parsed,
     /// Every text is read into this memory. Fresh memory would cost as much as parsing the text.
     buffer: Aligned,
@@ -178,6 +184,7 @@ impl Texts {
         Ok(Header::parse(region.offset, &bytes)?)
     }
 
+    /// Reads and parses the committed text of an area. `None`: the area has none.
     fn text(&mut self, disk: &Disk, header: &Header) -> Result<Option<Rc<Vg>>, Problem> {
         let Some(slot) = header.committed() else { return Ok(None) };
         let crc = slot.crc;

@@ -1,4 +1,7 @@
-//! Tells a replacement disk from the disk whose id it has, by their stamps (see `lvm2_format::identity`).
+//! Recognises a disk that has replaced another one.
+//!
+//! A replacement disk can get the PV id of the old disk, but it lacks the data. So each disk also has a stamp, a second
+//! identifier, which the group's metadata records in a tag (see `lvm2_format::identity`).
 
 use lvm2_format::Pv;
 use lvm2_format::identity::{Life, Stamp};
@@ -22,6 +25,7 @@ pub fn is_stamp(tag: &str) -> bool {
     tag.starts_with(TAG)
 }
 
+/// The stamp that the metadata records for this physical volume, if any.
 pub fn recorded(pv: &Pv) -> Option<Stamp> {
     pv.tags.iter().find_map(|tag| Stamp::parse(tag.strip_prefix(TAG)?.as_bytes()))
 }

@@ -1,4 +1,5 @@
-//! The columns with attributes, such as `wz--n-`. Each character stands for one property.
+//! Computes the columns `pv_attr`, `vg_attr` and `lv_attr`, such as `wz--n-`. Each character stands for one property.
+//! The letters are LVM2's, as pvs(8), vgs(8) and lvs(8) list them.
 
 use lvm2_format::Lv;
 use lvm2_format::roles::Role;
@@ -7,6 +8,7 @@ use nines_sys::dm::Usage;
 use super::Row;
 use super::row::Disk;
 
+/// The letter for an allocation policy. It is upper case if the allocation is `locked`.
 fn policy(name: Option<&str>, default: char, locked: bool) -> char {
     let letter = match name {
         Some("contiguous") => 'c',
@@ -29,7 +31,10 @@ pub fn pv(row: &Row<'_>) -> String {
         None if row.found().is_some_and(|found| found.label.is_used()) => 'u',
         None => '-',
     };
-    let missing = row.view.zip(row.pv_index()).is_some_and(|(view, index)| view.missing.contains(&index));
+    let missing = match (row.view, row.pv_index()) {
+        (Some(view), Some(index)) => view.missing.contains(&index),
+        _ => false,
+    };
     [first, if exported { 'x' } else { '-' }, if missing { 'm' } else { '-' }].iter().collect()
 }
 
@@ -60,7 +65,8 @@ pub fn vg(row: &Row<'_>) -> String {
 
 /// The ten attribute characters of a logical volume, such as `-wi-a-----`.
 pub fn lv(row: &Row<'_>) -> String {
-    let (Some(view), Some(lv)) = (row.view, row.lv) else { return String::new() };
+    let Some(view) = row.view else { return String::new() };
+    let Some(lv) = row.lv else { return String::new() };
     let role = view.roles.role(lv);
     let info = row.info();
     let permission = match &info {
@@ -70,7 +76,9 @@ pub fn lv(row: &Row<'_>) -> String {
         _ => 'r',
     };
     let (active, open) = match &info {
+        // The state is unknown, because device-mapper cannot be asked.
         None => ('X', 'X'),
+        // The volume is not active here.
         Some(None) => ('-', '-'),
         Some(Some(info)) => {
             let state = match row.usage() {
@@ -129,6 +137,7 @@ pub fn health(row: &Row<'_>) -> Option<(char, &'static str)> {
     }
 }
 
+/// The first letter of `lv_attr`, for the type of the volume.
 fn kind_letter(row: &Row<'_>, role: Role, lv: &Lv) -> char {
     let as_part = row.part().map_or('-', |(_, part)| part.letter);
     let unsynced = lv.status.has("NOTSYNCED");

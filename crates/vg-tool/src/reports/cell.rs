@@ -22,6 +22,7 @@ pub enum Cell<'a> {
     Number(u64),
     /// A size in sectors.
     Size(u64),
+    /// In millionths of a percent, see [`PERCENT`].
     Percent(u64),
     /// Seconds since 1970.
     Time(u64),
@@ -62,9 +63,11 @@ impl Cell<'_> {
 /// How values are written.
 #[derive(Debug, Clone, Copy)]
 pub struct Style<'a> {
+    /// The unit and the suffix of sizes.
     pub shown: Shown,
     /// Whether flags are 0 and 1 instead of words.
     binary: bool,
+    /// Whether the names of hidden volumes get brackets.
     pub marks_hidden: bool,
     /// The name of a disk that is missing.
     pub unknown_device: &'static str,

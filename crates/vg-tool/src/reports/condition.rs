@@ -1,4 +1,5 @@
-//! The meaning of `--select`: each comparison gets its field, and a value of that field's type.
+//! Evaluates `--select`. `lvm2_format::selection` parses the syntax. This file looks up the field of each comparison,
+//! converts the value to that field's type, and tests rows against the result.
 
 use std::ops::RangeInclusive;
 
@@ -54,6 +55,7 @@ pub fn help(options: &Options) -> bool {
     is_asked
 }
 
+/// The value that a field is compared with.
 #[derive(Debug)]
 enum Wanted {
     Text(String),
@@ -64,6 +66,7 @@ enum Wanted {
     Undefined,
 }
 
+/// One comparison, such as `lv_size > 1g`.
 #[derive(Debug)]
 struct Test {
     field: &'static Field,
@@ -125,6 +128,7 @@ impl Condition {
     }
 }
 
+/// Converts the value of a comparison to the type of its field. The error says why it does not fit.
 fn wanted(field: &Field, comparison: &Comparison) -> std::result::Result<Wanted, String> {
     let operator = comparison.operator;
     let is_text = matches!(field.kind, Kind::Text | Kind::List);

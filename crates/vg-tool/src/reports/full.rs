@@ -2,7 +2,7 @@
 
 use super::layout::Layout;
 use super::plan::Plan;
-use super::select::{Arguments, loose_disks};
+use super::select::{Arguments, disks_without_group};
 use super::{Row, Scope, make};
 use crate::args::keep_going::exit_code;
 use crate::args::stop::{Result, Stop};
@@ -13,6 +13,7 @@ use crate::changes::session::Session;
 /// # Errors
 /// As [`make`], or a table has a field that belongs to another one.
 pub fn run(session: &Session) -> Result<u8> {
+    // One table each for the group, its disks, its volumes, the segments of the disks, and those of the volumes.
     let plans = [Scope::Vg, Scope::Pv, Scope::Lv, Scope::Run, Scope::Segment].map(|base| Plan::new(session, base));
     let plans = plans.into_iter().collect::<Result<Vec<_>>>()?;
     if let Some(plan) = plans.iter().find(|plan| plan.scope != plan.base) {
@@ -32,7 +33,7 @@ pub fn run(session: &Session) -> Result<u8> {
             |plan: &Plan, objects: &[Row<'_>]| layout.table(plan, &plan.rows(objects.to_vec(), options.has("all")));
         let mut objects: Vec<Vec<String>> =
             groups.rows.iter().map(|group| plans.iter().map(|plan| table(plan, &[*group])).collect()).collect();
-        let orphans: Vec<_> = loose_disks(report, false).collect();
+        let orphans: Vec<_> = disks_without_group(report, false).collect();
         if options.args.is_empty() && !orphans.is_empty() {
             let of_disks = plans.iter().filter(|plan| matches!(plan.base, Scope::Pv | Scope::Run));
             objects.push(of_disks.map(|plan| table(plan, &orphans)).collect());

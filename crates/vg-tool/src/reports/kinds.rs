@@ -1,4 +1,5 @@
-//! How a volume is built, what it is for, and who its relatives are. This includes the types that only LVM2 makes.
+//! Computes the report fields that describe a volume's type and its relations: `lv_layout`, `lv_role`, its origin,
+//! pool, parent and so on. This includes the types that only LVM2 makes, such as cache and VDO volumes.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -69,7 +70,13 @@ impl<'a> Row<'a> {
     pub fn root(&self) -> Option<&'a Lv> {
         let next = |lv: &&'a Lv| {
             let row = self.with_lv(lv);
-            row.tie().and(row.origin()).or(row.named_by(&["thin_pool"])).or_else(|| Some(row.part()?.0))
+            if let Some(origin) = row.cow_origin() {
+                return Some(origin);
+            }
+            if let Some(pool) = row.named_by(&["thin_pool"]) {
+                return Some(pool);
+            }
+            row.part().map(|(whole, _)| whole)
         };
         std::iter::successors(self.lv, next).take(MAX_DEPTH).last()
     }
@@ -93,6 +100,12 @@ impl<'a> Row<'a> {
         self.named_by(&["thin_pool"]).or(self.lv.filter(|lv| lv.is_pool()))
     }
 
+    /// The origin, if this volume is a copy-on-write snapshot, as opposed to a thin one.
+    pub fn cow_origin(&self) -> Option<&'a Lv> {
+        if self.tie().is_some() { self.origin() } else { None }
+    }
+
+    /// The volume that this one is a snapshot or a cache of.
     pub fn origin(&self) -> Option<&'a Lv> {
         self.with_lv(self.tie().or(self.lv)?).named_by(&["origin", "external_origin"])
     }

@@ -29,6 +29,7 @@ enum Format {
     JsonStd,
 }
 
+/// The output format that the options and lvm.conf ask for.
 #[derive(Debug)]
 pub struct Layout<'a> {
     format: Format,
@@ -50,6 +51,7 @@ impl<'a> Layout<'a> {
     pub fn of(session: &'a Session) -> Result<Self> {
         let options = &session.options;
         let conf = &session.conf;
+        // `on` is for a setting that is off by default, and an option that turns it on. `unless` is for the reverse.
         let on = |option, setting| options.has(option) || conf.flag("report", setting, false);
         let unless = |option, setting| !options.has(option) && conf.flag("report", setting, true);
         let format = match options.value("reportformat").or(conf.text("report", "output_format")) {

@@ -9,9 +9,10 @@ use super::Row;
 use crate::devices::{numbers, top};
 
 impl<'a> Row<'a> {
+    /// The kernel's status of the mirrored volume `lv` and its legs. `None`: it is not mirrored, or not active here.
     fn top(&self, lv: &'a Lv) -> Option<Top> {
         // Ask the kernel only about active mirrored volumes, so that a report of many volumes stays fast.
-        if !matches!(lv.kind(), "raid1" | "mirror") || self.with_lv(lv).info().flatten().is_none() {
+        if !matches!(lv.kind(), "raid1" | "mirror") || self.with_lv(lv).active_device().is_none() {
             return None;
         }
         top(self.report.mapper?, self.vg()?, lv).ok()?
@@ -19,8 +20,14 @@ impl<'a> Row<'a> {
 
     /// Whether the row is a leg that is in sync, according to the kernel.
     pub fn is_synced_leg(&self) -> bool {
-        let health = || self.top(self.part()?.0)?.parts.get(&numbers(&self.info()??)).copied();
-        self.role() == Some(Role::Image) && health() == Some(Health::Whole)
+        self.role() == Some(Role::Image) && self.leg_health() == Some(Health::Whole)
+    }
+
+    fn leg_health(&self) -> Option<Health> {
+        let (mirror, _) = self.part()?;
+        let status = self.top(mirror)?;
+        let device = self.active_device()?;
+        status.parts.get(&numbers(&device)).copied()
     }
 
     /// The state of an active `raid1` volume.
@@ -31,13 +38,15 @@ impl<'a> Row<'a> {
     /// Whether a mirrored volume is active and degraded.
     #[must_use]
     pub fn lacks_leg(&self) -> bool {
-        let Some((lv, top)) = self.lv.and_then(|lv| Some((lv, self.top(lv)?))) else { return false };
+        let Some(lv) = self.lv else { return false };
+        let Some(top) = self.top(lv) else { return false };
         let legs = lv.number("device_count").or(lv.number("mirror_count")).unwrap_or(0);
         let living = top.parts.values().filter(|health| **health != Health::Dead).count() as u64;
         !top.is_parked && living < legs
     }
 }
 
+/// How much of an active mirrored volume is in sync.
 pub fn synced(row: &Row<'_>) -> Option<Fill> {
     let (used, total) = row.top(row.lv?)?.synced;
     (total > 0).then_some(Fill { used, total })

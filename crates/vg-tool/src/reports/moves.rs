@@ -14,7 +14,8 @@ pub fn source<'a>(row: &Row<'a>) -> Option<Row<'a>> {
         // LVM2 has started this move: its hidden volume is a mirror, whose first leg is the source.
         row.view?.pv(&lv.segments.first()?.areas().first()?.on)?
     } else {
-        Move::of(vg, lv)?.next(vg, 1)[0].first()?.pv
+        let [sources, _] = Move::of(vg, lv)?.next(vg, 1);
+        sources.first()?.pv
     };
     Some(row.with_disk(Disk::Member(index)))
 }

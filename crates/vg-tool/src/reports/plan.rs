@@ -8,6 +8,7 @@ use crate::args::options::bad_value;
 use crate::args::stop::{Result, Stop};
 use crate::changes::session::Session;
 
+/// What one table of a report shows.
 #[derive(Debug)]
 pub struct Plan {
     /// What the command lists. It gives the table its name.

@@ -23,11 +23,14 @@ pub enum Disk<'a> {
     Unlabelled(&'a Device),
 }
 
+/// The objects that one row describes. Those that do not apply are `None`: a row of `vgs` has only a `view`.
 #[derive(Clone, Copy)]
 pub struct Row<'a> {
     pub report: &'a Report<'a>,
+    /// The group, with the facts that were computed for all its rows.
     pub view: Option<&'a View<'a>>,
     pub disk: Option<Disk<'a>>,
+    /// A range of extents on the disk, for `pvs --segments`.
     pub run: Option<&'a Run<'a>>,
     pub lv: Option<&'a Lv>,
     pub segment: Option<&'a Segment>,
@@ -72,12 +75,16 @@ impl<'a> Row<'a> {
     }
 
     pub fn is_visible(&self) -> bool {
-        self.view.zip(self.lv).is_some_and(|(view, lv)| view.roles.is_visible(lv))
+        let Some(view) = self.view else { return false };
+        self.lv.is_some_and(|lv| view.roles.is_visible(lv))
     }
 
     /// The volumes whose metadata names the row's volume.
     pub fn users(&self) -> &'a [User<'a>] {
-        self.view.zip(self.lv).map_or(&[], |(view, lv)| view.users(lv))
+        match (self.view, self.lv) {
+            (Some(view), Some(lv)) => view.users(lv),
+            _ => &[],
+        }
     }
 
     /// The volume that the row's volume names with the first of these keys that it has.
@@ -95,6 +102,16 @@ impl<'a> Row<'a> {
             return Some(None);
         }
         device(mapper, vg, lv).ok()
+    }
+
+    /// The volume's device, if the volume is known to be active on this host.
+    pub fn active_device(&self) -> Option<Info> {
+        self.info().flatten()
+    }
+
+    /// The cluster's record of the volume, if it is a copy in a mirror.
+    pub fn copy_record(&self) -> Option<&'a Copy> {
+        self.copy().map(|(_, copy)| copy)
     }
 
     /// The domain whose guest mirrors the volume, and the cluster's record of this copy.
@@ -117,7 +134,10 @@ impl<'a> Row<'a> {
 
     /// A row for each run of extents of the row's disk. A disk without extents has one row.
     pub fn runs(self) -> impl Iterator<Item = Self> {
-        let runs = self.view.zip(self.pv_index()).map_or(&[][..], |(view, index)| view.runs(index));
+        let runs = match (self.view, self.pv_index()) {
+            (Some(view), Some(index)) => view.runs(index),
+            _ => &[][..],
+        };
         let rows = runs.iter().map(move |run| {
             let (lv, segment) = run.owner.unzip();
             Self { run: Some(run), lv, segment, ..self }

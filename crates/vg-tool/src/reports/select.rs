@@ -18,12 +18,14 @@ use crate::changes::target::{self, Named};
 pub struct Arguments {
     /// What the command works on: `Vg`, `Lv` or `Pv`.
     pub base: Scope,
+    /// Whether there are no arguments, which stands for all objects.
     is_empty: bool,
     tags: Vec<String>,
     /// Every group that an argument mentions, once.
     groups: Vec<String>,
     /// For each of them the volumes that are named. `None` among them: the whole group is named.
     volumes: HashMap<String, HashSet<Option<String>>>,
+    /// The devices that are named.
     paths: Vec<String>,
 }
 
@@ -108,7 +110,7 @@ impl Arguments {
             }
         }
         if self.base == Scope::Pv {
-            let loose = loose_disks(report, all).filter(|row| self.is_empty || row.found().is_some());
+            let loose = disks_without_group(report, all).filter(|row| self.is_empty || row.found().is_some());
             rows.extend(self.wanted_disks(report, loose));
             is_complete &= each(&self.paths, |path| check_disk_found(report, &rows, path));
         }
@@ -175,7 +177,7 @@ fn check_disk_found(report: &Report<'_>, rows: &[Row<'_>], path: &str) -> Result
 }
 
 /// The physical volumes in no group. With `all`, also every other device that no group uses.
-pub fn loose_disks<'a>(report: &'a Report<'a>, all: bool) -> impl Iterator<Item = Row<'a>> {
+pub fn disks_without_group<'a>(report: &'a Report<'a>, all: bool) -> impl Iterator<Item = Row<'a>> {
     let world = report.world;
     let is_orphan =
         |at: &usize| world.group_of(*at).is_none() && !world.groups.iter().any(|it| it.outdated.contains(at));

@@ -32,7 +32,7 @@ pub fn run(session: &Session, objects: Scope) -> Result<u8> {
         // Skip the warning if `-o` is given: scripts choose their columns, and should not wait for the cluster.
         if !options.has("options") {
             for row in &found.rows {
-                warn_if_old(session, row);
+                warn_if_stale(session, row);
             }
         }
         if plan.scope == Scope::Label {
@@ -43,7 +43,7 @@ pub fn run(session: &Session, objects: Scope) -> Result<u8> {
     })
 }
 
-fn warn_if_old(session: &Session, row: &Row<'_>) {
+fn warn_if_stale(session: &Session, row: &Row<'_>) {
     let Some((domain, copy)) = row.copy().filter(|(_, copy)| !copy.is_in_sync()) else { return };
     let volume = &copy.volume;
     let since = utc(copy.since);

@@ -50,7 +50,9 @@ fn numbers(text: &str, between: char) -> Option<Vec<i16>> {
 }
 
 fn date_and_clock(date: &str, clock: &str) -> Option<Vec<i16>> {
-    Some([numbers(date, '-').filter(|date| date.len() == 3)?, numbers(clock, ':')?].concat())
+    let date = numbers(date, '-').filter(|date| date.len() == 3)?;
+    let clock = numbers(clock, ':')?;
+    Some([date, clock].concat())
 }
 
 /// Reads `+02`, `+0200` or `+02:00`.
@@ -69,6 +71,7 @@ fn span(count: u32, unit: usize) -> Option<Span> {
     set(Span::new(), i64::from(count)).ok()
 }
 
+/// The period that lies `count` units before `now`.
 fn ago(now: &Zoned, count: u32, unit: &str) -> Option<RangeInclusive<i64>> {
     let unit = UNITS.iter().position(|known| *known == unit)?;
     let then = now.checked_sub(span(count, unit)?).ok()?;
@@ -87,6 +90,7 @@ fn whole(parts: &[i16], zone: &TimeZone) -> Option<RangeInclusive<i64>> {
     lasting(&zone.to_zoned(start).ok()?, parts.len() - 1)
 }
 
+/// The seconds of the period that begins at `start` and lasts one unit. `unit` is an index in [`UNITS`].
 fn lasting(start: &Zoned, unit: usize) -> Option<RangeInclusive<i64>> {
     let next = start.checked_add(span(1, unit)?).ok()?;
     Some(start.timestamp().as_second()..=next.timestamp().as_second() - 1)

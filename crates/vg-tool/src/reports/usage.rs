@@ -28,6 +28,7 @@ impl Row<'_> {
     }
 }
 
+/// The cell for `data_percent`.
 pub fn data<'a>(row: &Row<'a>) -> Option<Cell<'a>> {
     Some(percent(match row.usage()? {
         Usage::Snapshot { is_empty: true, .. } => Fill { used: 0, total: 1 },
@@ -37,6 +38,7 @@ pub fn data<'a>(row: &Row<'a>) -> Option<Cell<'a>> {
     }))
 }
 
+/// The cell for `metadata_percent`.
 pub fn metadata<'a>(row: &Row<'a>) -> Option<Cell<'a>> {
     if let Usage::Pool { metadata, .. } = row.usage()? { Some(percent(metadata)) } else { None }
 }

@@ -29,9 +29,11 @@ pub struct User<'a> {
 pub struct Run<'a> {
     pub start: u32,
     pub count: u32,
+    /// The volume and the segment that use these extents. `None`: they are free.
     pub owner: Option<(&'a Lv, &'a Segment)>,
 }
 
+/// A group, with lookup tables for its rows.
 #[derive(Debug)]
 pub struct View<'a> {
     pub group: &'a Group,
@@ -40,10 +42,15 @@ pub struct View<'a> {
     pub missing: Vec<usize>,
     /// The number of volumes that are not hidden.
     pub visible: usize,
+    /// The number of copy-on-write snapshots.
     pub snapshots: usize,
+    /// For each volume's name, the volumes whose metadata refers to it.
     users: HashMap<&'a str, Vec<User<'a>>>,
+    /// For each physical volume, the number of extents in use.
     used: OnceCell<Vec<u64>>,
+    /// For each physical volume, all its extents.
     runs: OnceCell<Vec<Vec<Run<'a>>>>,
+    /// The names of the volumes that need a missing disk.
     partial: OnceCell<HashSet<&'a str>>,
 }
 

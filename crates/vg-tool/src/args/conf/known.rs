@@ -1,4 +1,5 @@
-//! The settings that LVM2 has, from `settings.txt`.
+//! Looks names up in `settings.txt`, which lists every setting of LVM2 and how vg-tool treats it. That is how a
+//! mistyped setting in lvm.conf is found.
 
 use lvm2_format::text::{Content, Section};
 

@@ -8,8 +8,10 @@ use super::{Conf, Tree, known, read};
 use crate::args::options::Options;
 use crate::args::stop::{Context, Result, Stop};
 
+/// The settings that a command profile may have, as patterns.
 const FOR_COMMANDS: &str = "report/* log/report_command_log log/command_log_* global/units global/suffix \
     global/si_unit_consistency global/lvdisplay_shows_full_device_path";
+/// The settings that a metadata profile may have.
 const FOR_METADATA: &str = "allocation/thin_pool_zero allocation/thin_pool_discards allocation/thin_pool_chunk_size* \
     allocation/zero_metadata allocation/cache_* allocation/vdo_* activation/thin_pool_autoextend_* activation/vdo_*";
 
@@ -48,11 +50,12 @@ impl Conf {
     /// # Errors
     /// The profile cannot be read, or has a setting that is not about output.
     pub fn with_command_profile(mut self, command: &str, options: &Options) -> Result<Self> {
-        // Our own programs read reports. An admin's taste in lvm.conf must not stop a failover.
+        // Our own programs read reports. So they get the default format: an admin's settings must not stop a failover.
         if ["VG_TOOL_PLAIN", replica::FOR_DOMAIN].iter().any(|name| std::env::var_os(name).is_some()) {
             self.overrides.push(self.defaults().filter(|path, _| is_for_commands(path)).0);
             return Ok(self);
         }
+        // For these commands `--profile` names a metadata profile.
         let means_metadata = matches!(command, "vgcreate" | "lvcreate" | "vgchange" | "lvchange" | "lvconvert");
         let inherited = std::env::var("LVM_COMMAND_PROFILE").ok().filter(|name| !name.is_empty());
         let plain = if means_metadata { None } else { options.value("profile") };

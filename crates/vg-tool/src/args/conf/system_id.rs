@@ -43,7 +43,7 @@ fn first_line(text: &str) -> Option<String> {
 fn application_id() -> Option<String> {
     let mut command = Command::new("systemd-id128");
     command.args(["machine-id", "--app-specific", APPLICATION]);
-    let (status, output) = nines_sys::child::output(&mut command, 256, SYSTEMD_TIMEOUT).ok()??;
+    let Ok(Some((status, output))) = nines_sys::child::output(&mut command, 256, SYSTEMD_TIMEOUT) else { return None };
     if !status.success() {
         return None;
     }

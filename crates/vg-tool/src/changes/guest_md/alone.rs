@@ -30,14 +30,17 @@ pub fn activate(
     // Activating a snapshot also activates its origin.
     let origin = vg.snapshot(lv).map_or(lv, |snapshot| snapshot.origin);
     let was_active = session.is_active(vg, origin)?.is_some();
-    if origin.id == lv.id && !lv.is_pool() && std::env::var_os(replica::FOR_DOMAIN).is_some() {
+    let is_for_domain = std::env::var_os(replica::FOR_DOMAIN).is_some();
+    if origin.id == lv.id && !lv.is_pool() && is_for_domain {
         on(opened)?;
-        return if was_active { unguard(session, vg, lv) } else { Ok(()) };
+        return if was_active { make_writeable(session, vg, lv) } else { Ok(()) };
     }
     let half = if was_active { None } else { Half::of(cluster, vg, origin)? };
     let Some(half) = half else { return on(opened) };
     // Stay writeable if the domain is migrating here. An admin who hands its volumes over sets no `VG_TOOL_FOR_DOMAIN`.
-    if mode == LvMode::Shared && half.host(cluster)?.is_some() && !cluster.other_holders(vg, lv)?.is_empty() {
+    let is_migrating_here =
+        mode == LvMode::Shared && half.host(cluster)?.is_some() && !cluster.other_holders(vg, lv)?.is_empty();
+    if is_migrating_here {
         return on(opened);
     }
     on(opened)?;
@@ -52,7 +55,7 @@ pub fn activate(
 }
 
 /// Makes an active volume writeable again, including a table that was loaded while the device was read-only.
-fn unguard(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
+fn make_writeable(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
     set_read_only(session, vg, lv, false)?;
     if session.is_active(vg, lv)?.is_none_or(|info| !info.read_only) || limits::is_read_only(&session.conf, vg, lv) {
         return Ok(());
@@ -108,24 +111,26 @@ impl Alone {
         let vg = opened.vg();
         let Some(alone) = Self::of(opened, lv)? else { return on(opened) };
         let Some(cluster) = &mut opened.cluster else { return on(opened) };
-        if alone.0.copy.state.is_incomplete() {
-            return Err(alone.0.refusal("and has never had all data").then(format_args!(
+        let Self(half) = &alone;
+        if half.copy.state.is_incomplete() {
+            return Err(half.refusal("and has never had all data").then(format_args!(
                 "It cannot be opened for writing. If the disk that it had before its rebuild is back: vg-tool \
                  lvconvert --repair {}",
-                alone.0.name
+                half.name
             )));
         }
         // Another admin may be writing to another copy with `--accept-stale`.
-        let others: Vec<_> = alone.0.others().filter_map(|other| volume_of(&vg, other)).collect();
+        let others: Vec<_> = half.others().filter_map(|other| volume_of(&vg, other)).collect();
         cluster.check_unlocked(&vg, &others, true)?;
         on(opened)?;
         if session.is_test || session.is_active(&vg, lv)?.is_none() {
             return Ok(());
         }
-        alone.record(session, opened, &format!("{} was opened for writing: {reason}", alone.0.name))?;
-        unguard(session, &vg, lv)
+        alone.record(session, opened, &format!("{} was opened for writing: {reason}", half.name))?;
+        make_writeable(session, &vg, lv)
     }
 
+    /// Looks `lv` up, and checks that its domain neither runs nor is saved. `None`: the volume is no mirror copy.
     fn of(opened: &mut Opened, lv: &Lv) -> Result<Option<Self>> {
         let vg = opened.vg();
         let Some(cluster) = &mut opened.cluster else { return Ok(None) };

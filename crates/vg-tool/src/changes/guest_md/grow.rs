@@ -1,3 +1,5 @@
+//! Keeps a guest's md mirror intact when one of its volumes grows.
+//!
 //! md's superblocks of versions 0.90 and 1.0 are at the end of a volume. When the volume grows, they must move to the
 //! new end, or the guest's next boot finds two plain file systems. So the superblock is written to the new end before
 //! the volume grows. The volume must not be in use: the guest would keep updating the old superblock.

@@ -111,7 +111,10 @@ pub fn check_places(cluster: Option<&mut Cluster>, world: &World, now: &Vg, earl
     let Some(cluster) = cluster else { return Ok(()) };
     for lv in changed_volumes(now, earlier) {
         let then = earlier.lvs.with_id(lv.id).and_then(|then| world.extents(earlier, then));
-        let moves = then.zip(world.extents(now, lv)).is_some_and(|(then, now)| !then.lies_like(&now));
+        let moves = match (then, world.extents(now, lv)) {
+            (Some(former), Some(present)) => !former.lies_like(&present),
+            _ => false,
+        };
         let is_leg = now.whole(lv).is_some_and(|whole| Mirrored::of(now, whole).is_some());
         if moves && (is_leg || Half::of(cluster, now, lv)?.is_some()) {
             let name = format!("{}/{}", now.name, lv.name);

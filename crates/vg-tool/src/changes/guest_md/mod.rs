@@ -61,7 +61,8 @@ pub fn change_copy(opened: &mut Opened, lv: &Lv, change: impl Fn(&mut Copy)) -> 
     })
 }
 
-/// Has the guest start again with a resync from `lv` that has stopped at a bad sector. md does so only for a new disk.
+/// Makes the guest restart a resync from `lv` that has stopped at a bad sector. md restarts one only for a new disk, so
+/// the stale copies are marked to be overwritten.
 ///
 /// # Errors
 /// The record was not written.

@@ -18,6 +18,7 @@ use crate::devices::clear_on_disk;
 use crate::disks::groups::Group;
 use crate::disks::missing;
 
+/// Looks `lv` up as a half of a guest's mirror. It is an error if it is none.
 fn half(opened: &mut Opened, lv: &Lv) -> Result<Half> {
     let vg = opened.vg();
     let none = || {

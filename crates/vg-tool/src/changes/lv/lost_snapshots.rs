@@ -1,9 +1,11 @@
-//! A snapshot has one copy, so it is lost with its disk. In a clustered group that must not cost its origin too. The origin
-//! goes on, and the metadata says that the snapshot is invalid. The snapshot's own header cannot say so while its disk is
-//! away, and the snapshot would return with a mixture of old and new data.
+//! Lets an origin start although the disk of one of its snapshots is missing.
 //!
-//! A read-only origin starts without giving anything up (see `devices::snapshot`). Two kinds of snapshot keep a writeable
-//! origin down until a person decides: see [`Obstacle`].
+//! A snapshot has only one copy, so it is lost with its disk. In a clustered group that must not keep its origin down.
+//! The origin starts without the snapshot, and the metadata marks the snapshot as invalid. The snapshot's own header
+//! cannot be marked while its disk is away, so the snapshot would otherwise return with a mixture of old and new data.
+//!
+//! A read-only origin starts without invalidating anything (see `devices::snapshot`). Two kinds of snapshot keep a
+//! writeable origin down until an admin decides: see [`Obstacle`].
 
 use lvm2_edit::{TRANSIENT, invalidate_snapshots};
 use lvm2_format::family::Snapshot;
@@ -94,17 +96,18 @@ fn missing_snapshots<'a>(opened: &Opened, vg: &'a Vg, origin: &'a Lv) -> Vec<Sna
 /// # Errors
 /// The group cannot be locked again, or the cluster has no majority.
 pub fn give_up_missing(session: &Session, mut opened: Opened, names: &[String]) -> Result<Opened> {
-    if in_the_way(session, &mut opened, names)?.is_empty() {
+    if blocking_snapshots(session, &mut opened, names)?.is_empty() {
         return Ok(opened);
     }
     let group = opened.vg().name.clone();
     drop(opened);
     // If this fails, the activation refuses these origins, and the other volumes are still activated.
-    invalidate(session, &group, |opened| in_the_way(session, opened, names));
+    invalidate(session, &group, |opened| blocking_snapshots(session, opened, names));
     Opened::lock_and_read(session, &group, Purpose::Activate)
 }
 
-fn in_the_way(session: &Session, opened: &mut Opened, names: &[String]) -> Result<Vec<Id>> {
+/// The ids of the missing snapshots that must be invalidated, and may be, so that the volumes `names` can start.
+fn blocking_snapshots(session: &Session, opened: &mut Opened, names: &[String]) -> Result<Vec<Id>> {
     let vg = opened.vg();
     let mut stores = Vec::new();
     if session.is_test {
@@ -159,8 +162,11 @@ pub fn broken(session: &Session, opened: &Opened, volumes: &[&Lv], deactivates: 
     // A command that names a snapshot works on its whole family.
     let origins = volumes.iter().map(|lv| origin_of(&vg, lv));
     for Snapshot { store, is_merging, .. } in origins.flat_map(|origin| vg.snapshots_of(origin)) {
-        if is_merging || stores.contains(&store.id) || !is_lasting(store) || (deactivates && is_in_reach(opened, store))
-        {
+        if is_merging || stores.contains(&store.id) || !is_lasting(store) {
+            continue;
+        }
+        let header_will_be_marked = deactivates && is_in_reach(opened, store);
+        if header_will_be_marked {
             continue;
         }
         if usage(session.need_mapper()?, &vg, store).at(&store.name)? == Some(Usage::Invalid) {
@@ -191,6 +197,7 @@ pub fn invalidate(session: &Session, group: &str, choose: impl FnOnce(&mut Opene
     }
 }
 
+/// Whether the snapshot is meant to outlast a deactivation of its origin, unlike a transient one.
 fn is_lasting(store: &Lv) -> bool {
     store.tags.iter().all(|tag| tag != TRANSIENT)
 }

@@ -32,7 +32,11 @@ pub fn merge(session: &Session, group: &str, name: &str) -> Result<()> {
         let vg = opened.vg();
         let lv = lvm2_edit::find(&vg, name)?;
         mappable(&vg, lv)?;
-        let origin = vg.snapshot(lv).map(|snapshot| snapshot.origin).or(vg.named_by(lv, "origin"));
+        let origin = match vg.snapshot(lv) {
+            Some(snapshot) => Some(snapshot.origin),
+            // A thin snapshot names its origin in its own metadata.
+            None => vg.named_by(lv, "origin"),
+        };
         if let (Some(cluster), Some(origin)) = (&mut opened.cluster, origin) {
             cluster.check_unsaved(&vg, &[origin, lv])?;
         }
@@ -41,6 +45,7 @@ pub fn merge(session: &Session, group: &str, name: &str) -> Result<()> {
             let harms = [(full_name(&vg, origin), Harm::Merge), (full_name(&vg, lv), Harm::Removal)];
             enrolled::confirm(session, &vg, &harms)?;
         }
+        // If the origin is a half of a guest's mirror, the merge makes the other halves stale.
         let alone = match origin {
             Some(origin) if is_new => Alone::for_merge(opened, origin)?,
             _ => None,
@@ -90,6 +95,7 @@ pub fn merge(session: &Session, group: &str, name: &str) -> Result<()> {
     Ok(())
 }
 
+/// Checks that the snapshot `lv` can be merged, and returns the change of the metadata that starts the merge.
 fn mark(session: &Session, opened: &mut Opened, vg: &Vg, lv: &Lv) -> Result<Change> {
     let Some(snapshot) = vg.snapshot(lv) else { return thin(session, opened, vg, lv) };
     resizing::check_free(&session.conf, vg, snapshot.origin)?;

@@ -10,7 +10,7 @@ use crate::devices::{Activation, TPOOL, dm_uuid, has_devices, mappable, own_uuid
 
 /// Whether the volume is the metadata or the data of a thin pool.
 #[must_use]
-pub fn is_one(vg: &Vg, lv: &Lv) -> bool {
+pub fn is_pool_part(vg: &Vg, lv: &Lv) -> bool {
     vg.whole(lv).is_some_and(Lv::is_pool)
 }
 

@@ -32,7 +32,7 @@ pub fn deactivate(session: &Session, opened: &mut Opened, names: &[String]) -> R
         // A hidden volume is removed together with the volume that it belongs to.
         let owner = vg.whole(lv).or_else(|| vg.snapshot(lv).map(|snapshot| snapshot.origin));
         if !owner.is_some_and(|owner| names.contains(&owner.name)) {
-            match stranded_merge(session, opened, &vg, lv)? {
+            match origin_of_stalled_merge(session, opened, &vg, lv)? {
                 Some(origin) => confirm_half_merged(session, &vg, origin)?,
                 None => check_removable(session, &vg, lv)?,
             }
@@ -46,7 +46,8 @@ pub fn deactivate(session: &Session, opened: &mut Opened, names: &[String]) -> R
         let mut all = vg.with_dependents(lv);
         all.retain(|other| other.id == lv.id || roles.is_visible(other));
         let has_pool = || vg.lvs.iter().any(|pool| pool.is_pool() && !names.contains(&pool.name));
-        confirm(session, &vg, lv, &all, roles.role(lv) == Role::Spare && has_pool())?;
+        let is_needed_spare = roles.role(lv) == Role::Spare && has_pool();
+        confirm(session, &vg, lv, &all, is_needed_spare)?;
         if lv.tags.iter().all(|tag| tag != TRANSIENT) {
             opened.archive(session)?;
         }
@@ -92,7 +93,7 @@ fn confirm(session: &Session, vg: &Vg, lv: &Lv, all: &[&Lv], is_needed_spare: bo
 }
 
 /// The inactive origin into which `lv` is being merged, if that cannot go on because the disk of `lv` is missing.
-fn stranded_merge<'a>(session: &Session, opened: &Opened, vg: &'a Vg, lv: &'a Lv) -> Result<Option<&'a Lv>> {
+fn origin_of_stalled_merge<'a>(session: &Session, opened: &Opened, vg: &'a Vg, lv: &'a Lv) -> Result<Option<&'a Lv>> {
     let Some(snapshot) = vg.snapshot(lv).filter(|snapshot| snapshot.is_merging) else { return Ok(None) };
     if !vg.is_clustered() || missing::check_volume(opened.group(), vg, lv).is_ok() || session.has_devices(vg, lv)? {
         return Ok(None);
@@ -126,15 +127,16 @@ fn check_removable(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
         Role::PoolData | Role::PoolMeta => cannot("", " used by a pool"),
         Role::Spare => Ok(()),
         // The merge may have copied a part of the snapshot into its origin already.
-        Role::Merging if !is_harmless(session, vg, lv)? => cannot("merging snapshot ", ""),
+        Role::Merging if !may_remove_merging(session, vg, lv)? => cannot("merging snapshot ", ""),
         _ if lv.status.has("LOCKED") => cannot("locked ", ""),
         _ => mappable(vg, lv),
     }
 }
 
 /// Whether a merging snapshot may be removed: its merge has not started yet, or the snapshot is invalid.
-fn is_harmless(session: &Session, vg: &Vg, store: &Lv) -> Result<bool> {
-    let (Some(mapper), Some(snapshot)) = (session.mapper(), vg.snapshot(store)) else { return Ok(false) };
+fn may_remove_merging(session: &Session, vg: &Vg, store: &Lv) -> Result<bool> {
+    let Some(mapper) = session.mapper() else { return Ok(false) };
+    let Some(snapshot) = vg.snapshot(store) else { return Ok(false) };
     if is_merging(mapper, vg, snapshot.origin)? {
         return Ok(usage(mapper, vg, snapshot.origin).at(&store.name)? == Some(Usage::Invalid));
     }

@@ -48,9 +48,12 @@ impl Stripes {
             }
             (Some(2..), _) if kind == "linear" => "The type linear has no stripes.".to_owned(),
             _ => {
-                let plain = matches!(kind, "linear" | "striped").then_some(Shape::Linear);
-                let count = count.or((kind == "linear").then_some(1));
-                return Ok(Self { count, size, kind: plain.or(Shape::without_extents(kind)) });
+                let count = if count.is_none() && kind == "linear" { Some(1) } else { count };
+                let kind = match kind {
+                    "linear" | "striped" => Some(Shape::Linear),
+                    other => Shape::without_extents(other),
+                };
+                return Ok(Self { count, size, kind });
             }
         };
         Err(wrong_usage(session.command, wrong))
@@ -62,6 +65,7 @@ impl Stripes {
         self.count > Some(1) || self.is_virtual()
     }
 
+    /// Whether the type is `zero` or `error`, which uses no extents on a disk.
     #[must_use]
     pub fn is_virtual(self) -> bool {
         matches!(self.kind, Some(Shape::Virtual(_)))

@@ -49,8 +49,8 @@ pub const OPTIONS: &[Opt] = &[
 pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<LvMode>) -> Result<()> {
     // Refuse even a deactivation during a file system resize, because another host could then activate the volume.
     resizing::check_free(&session.conf, &opened.vg(), lv)?;
-    let is_dry = is_dry(session, &opened.vg())?;
-    if is_dry && wanted.is_none() {
+    let is_dry_run = is_dry_run(session, &opened.vg())?;
+    if is_dry_run && wanted.is_none() {
         return Ok(());
     }
     let Some(mode) = wanted else { return off(session, opened, lv) };
@@ -75,13 +75,13 @@ pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<Lv
             session.say.warning(format_args!("{name} does not get its persistent device number. Use it by its name."));
         }
     }
-    if is_dry {
-        if session.is_test && !pool_part::is_one(&opened.vg(), lv) {
+    if is_dry_run {
+        if session.is_test && !pool_part::is_pool_part(&opened.vg(), lv) {
             mappable(&opened.vg(), lv)?;
         }
         return Ok(());
     }
-    if pool_part::is_one(&opened.vg(), lv) {
+    if pool_part::is_pool_part(&opened.vg(), lv) {
         return pool_part::on(&mut opened.activation(session)?, lv);
     }
     guest_md::activate(session, opened, lv, mode, |opened| opened.activation(session)?.on(lv, mode))?;
@@ -90,7 +90,7 @@ pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<Lv
 
 /// Whether to report success without touching a device. Callers rely on the lock of a clustered volume, so for those
 /// it is an error if device-mapper is switched off.
-fn is_dry(session: &Session, vg: &Vg) -> Result<bool> {
+fn is_dry_run(session: &Session, vg: &Vg) -> Result<bool> {
     Ok(session.is_test || !(vg.is_clustered() || session.activation_allowed()?))
 }
 
@@ -138,7 +138,7 @@ pub fn make_nodes(session: &Session) -> Result<bool> {
 fn off(session: &Session, opened: &mut Opened, lv: &Lv) -> Result<()> {
     let vg = opened.vg();
     let mut activation = opened.activation(session)?;
-    if pool_part::is_one(&vg, lv) {
+    if pool_part::is_pool_part(&vg, lv) {
         return pool_part::off(&mut activation, lv);
     }
     // Only warn: several domains may use snapshots of one origin. The last domain to end removes all devices.
@@ -171,7 +171,7 @@ pub fn is_skipped(session: &Session, vg: &Vg, lv: &Lv) -> bool {
 pub fn switch_group(session: &Session, name: &str, wanted: Option<LvMode>) -> Result<bool> {
     let purpose = if wanted.is_some() { Purpose::Activate } else { Purpose::Deactivate };
     let mut opened = Opened::lock_and_read(session, name, purpose)?;
-    if wanted.is_some() && !is_dry(session, &opened.vg())? {
+    if wanted.is_some() && !is_dry_run(session, &opened.vg())? {
         session.need_mapper()?;
     }
     let vg = opened.vg();

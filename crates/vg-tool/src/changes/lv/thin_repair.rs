@@ -43,7 +43,7 @@ pub fn repair(session: &Session, group: &str, name: &str, devices: &[String]) ->
         let pool = find(&old, name)?;
         let metadata = find(&old, pool.text("metadata").unwrap_or_default())?;
         moving::check_none(&old)?;
-        in_use::everywhere(session, opened.cluster.as_mut(), &old, &old.with_dependents(pool))?;
+        in_use::check_inactive(session, opened.cluster.as_mut(), &old, &old.with_dependents(pool))?;
         let kept = (0..=old.lvs.len())
             .map(|number| format!("{name}_meta{number}"))
             .find(|it| old.lv(it).is_none())

@@ -15,7 +15,7 @@ use crate::args::host::Host;
 use crate::args::options::bad_value;
 use crate::args::stop::{Context, Result, Stop};
 use crate::args::values::LvMode;
-use crate::changes::lv::create::{MOST_LEGS, new_volume};
+use crate::changes::lv::create::{MAX_LEGS, new_volume};
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::session::Session;
 use crate::changes::transaction::{Change, change_group, change_opened};
@@ -44,7 +44,7 @@ pub fn set_legs(session: &Session, (group, volume): (&str, &str), text: &str, de
     let now = count(&vg, lv);
     let base = if text.starts_with(['+', '-']) { now } else { 1 };
     let wanted = text.parse::<isize>().ok().and_then(|number| base.checked_add_signed(number));
-    let wanted = wanted.filter(|legs| (1..=MOST_LEGS).contains(legs)).ok_or_else(|| bad_value("mirrors", text))?;
+    let wanted = wanted.filter(|legs| (1..=MAX_LEGS).contains(legs)).ok_or_else(|| bad_value("mirrors", text))?;
     if wanted == now {
         session.say.warning(format_args!("{name} already has image count of {now}."));
         return Ok(());
@@ -60,7 +60,7 @@ pub fn set_legs(session: &Session, (group, volume): (&str, &str), text: &str, de
     if wanted > now {
         add(session, opened, lv, wanted - now, devices)?;
     } else {
-        take(session, opened, lv, Leaving { count: now - wanted, devices, name: None })?;
+        take(session, opened, lv, LegsToRemove { count: now - wanted, devices, name: None })?;
     }
     session.say.result(format_args!("Logical volume {name} successfully converted."));
     Ok(())
@@ -80,7 +80,7 @@ pub fn split(session: &Session, (group, volume): (&str, &str), new: &str, device
         confirm(session, &name, &format!("split raid1 LV {name} losing all resilience"))?;
     }
     let Some(opened) = forward::unless_here(session, opened, lv, devices)? else { return Ok(()) };
-    take(session, opened, lv, Leaving { count: 1, devices, name: Some(new) })?;
+    take(session, opened, lv, LegsToRemove { count: 1, devices, name: Some(new) })?;
     session.say.result(format_args!("Logical volume {group}/{new} split from {name}."));
     Ok(())
 }
@@ -109,7 +109,7 @@ fn add(session: &Session, opened: Opened, lv: &Lv, count: usize, devices: &[Stri
         lock(session, opened, lv)?;
         // Check that all legs are in sync, because the kernel does not accept a new leg during a resync.
         if Mirrored::of(&old, lv).is_some() {
-            choose(session, opened, lv, Leaving { count: 0, devices: &[], name: None })?;
+            choose(session, opened, lv, LegsToRemove { count: 0, devices: &[], name: None })?;
         }
         let within = ranges::named(opened, devices)?;
         let hosts = hosts(opened);
@@ -135,7 +135,7 @@ fn add(session: &Session, opened: Opened, lv: &Lv, count: usize, devices: &[Stri
 
 /// The legs to remove from a volume.
 #[derive(Clone, Copy)]
-struct Leaving<'a> {
+struct LegsToRemove<'a> {
     count: usize,
     /// The legs must be on these devices. Empty: on any device.
     devices: &'a [String],
@@ -144,7 +144,7 @@ struct Leaving<'a> {
 }
 
 /// Removes the legs in one metadata change, and frees their extents in a second change, when no device maps them.
-fn take(session: &Session, opened: Opened, lv: &Lv, leaving: Leaving<'_>) -> Result<()> {
+fn take(session: &Session, opened: Opened, lv: &Lv, leaving: LegsToRemove<'_>) -> Result<()> {
     let group = opened.vg().name.clone();
     let parts = change_opened(session, opened, |opened| {
         let old = opened.vg();
@@ -153,8 +153,8 @@ fn take(session: &Session, opened: Opened, lv: &Lv, leaving: Leaving<'_>) -> Res
         let (mut vg, mut parts) = take_legs(&old, &lv.name, &chosen)?;
         let legs = Mirrored::of(&old, lv).into_iter().flat_map(|mirrored| mirrored.legs).map(|leg| leg.image);
         let (taken, left): (Vec<_>, Vec<_>) = legs.partition(|leg| chosen.contains(&leg.id));
-        let is_told = forecast::before_losing(session, &old, taken);
-        if !is_told {
+        let has_warned = forecast::before_losing(session, &old, taken);
+        if !has_warned {
             warn_of_last_host(session, opened, &old, &lv.name, &left);
         }
         if let Some(name) = leaving.name {
@@ -192,7 +192,7 @@ fn take(session: &Session, opened: Opened, lv: &Lv, leaving: Leaving<'_>) -> Res
 }
 
 /// The ids of the legs to remove: stale legs first, then the last legs. Only an in-sync leg may be split off.
-fn choose(session: &Session, opened: &Opened, lv: &Lv, leaving: Leaving<'_>) -> Result<Vec<Id>> {
+fn choose(session: &Session, opened: &Opened, lv: &Lv, leaving: LegsToRemove<'_>) -> Result<Vec<Id>> {
     let vg = opened.vg();
     let name = format!("{}/{}", vg.name, lv.name);
     let mirrored = Mirrored::of(&vg, lv).ok_or_else(|| Stop::failed(format_args!("{name} is not mirrored.")))?;

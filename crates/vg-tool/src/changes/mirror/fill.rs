@@ -1,5 +1,6 @@
-//! Resyncs the new leg of a `raid1` volume that is active on no host, so that a stopped guest gets its copy back too. So is
-//! a stale leg whose source can only be read, because the kernel starts no mirror from that.
+//! Resyncs ("fills") a leg of a `raid1` volume that is active on no host, where the kernel cannot do it. There are two
+//! cases: the new leg of a stopped guest, and a stale leg whose source can only be read, because the kernel starts no
+//! mirror from such a source.
 //!
 //! The volume is not activated for this, because then no other host could start its guest. As in pvmove, the data is
 //! copied from disk to disk, a piece at a time, under the group's lock. Any activation changes the volume's record, which
@@ -19,7 +20,7 @@ use replica::host_raid::{Found, plan};
 
 use super::lost::copies;
 use crate::args::stop::{Context, Result};
-use crate::changes::moving::Turn;
+use crate::changes::moving::CopyLock;
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::sectors::{Others, check_readable, note_unreadable};
 use crate::changes::session::Session;
@@ -36,7 +37,7 @@ const BLOCK: u64 = 4 << 20;
 struct Progress {
     /// How many bytes are copied.
     done: u64,
-    /// The revision that the volume's record has had since.
+    /// The revision of the volume's record after the last piece. Another revision means that the volume was used.
     revision: u64,
 }
 
@@ -54,8 +55,9 @@ pub fn fill_all(session: &Session, vg: &Vg, unwritable: &[Id]) -> Result<()> {
         let record = Record::read(vg, lv, &mirrored)?;
         let legs = mirrored.legs.iter().zip(record.mirror().legs.iter().map(|known| known.copy.state));
         let sources = legs.clone().filter(|(_, state)| state.is_in_sync()).flat_map(|(leg, _)| leg.parts());
-        let is_stuck = sources.flat_map(|part| disks(vg, part)).any(|pv| unwritable.contains(&vg.pvs[pv].id));
-        let due = legs.filter(|(_, state)| state.is_incomplete() || (is_stuck && state.is_stale()));
+        let has_unwritable_source =
+            sources.flat_map(|part| disks(vg, part)).any(|pv| unwritable.contains(&vg.pvs[pv].id));
+        let due = legs.filter(|(_, state)| state.is_incomplete() || (has_unwritable_source && state.is_stale()));
         new.extend(due.map(|(leg, _)| leg.image));
     }
     let mut outcome = Ok(());
@@ -67,9 +69,9 @@ pub fn fill_all(session: &Session, vg: &Vg, unwritable: &[Id]) -> Result<()> {
 }
 
 fn fill(session: &Session, vg: &Vg, image: &Lv) -> Result<()> {
-    let Some(mut turn) = Turn::take(session, vg, image)? else { return Ok(()) };
-    // Look first without the group's lock for changes. Most volumes are active, and each host looks again and again.
-    if turn.cluster.as_mut().is_none_or(|cluster| cluster.check_unlocked(vg, &[image], true).is_err()) {
+    let Some(mut lock) = CopyLock::take(session, vg, image)? else { return Ok(()) };
+    // Check that the volume is inactive before the group is locked: most are active, and every host polls repeatedly.
+    if lock.cluster.as_mut().is_none_or(|cluster| cluster.check_unlocked(vg, &[image], true).is_err()) {
         return Ok(());
     }
     let mut progress = None;
@@ -89,7 +91,7 @@ fn piece(session: &Session, group: &str, image: Id, progress: &mut Option<Progre
     let Some(mirrored) = Mirrored::of(&vg, lv).filter(|it| it.kind == Kind::Raid1) else { return Ok(false) };
     let mut record = Record::read(&vg, lv, &mirrored)?;
     let legs = copies(&mut opened, &vg, lv)?;
-    let place = legs.iter().position(|leg| leg.volumes[0].id == image && leg.copy.state.is_stale());
+    let place = legs.iter().position(|leg| leg.data().id == image && leg.copy.state.is_stale());
     let sources = legs.iter().enumerate().filter(|(_, leg)| leg.copy.is_in_sync() && leg.is_in_reach(&opened));
     let source = sources.min_by_key(|(_, leg)| !leg.is_writable(&opened));
     let Some(place) = place.filter(|place| legs[*place].is_writable(&opened)) else { return Ok(false) };
@@ -106,29 +108,29 @@ fn piece(session: &Session, group: &str, image: Id, progress: &mut Option<Progre
     let target = &legs[place];
     let name = &legs[place].copy.volume;
     let extents = |lv| opened.world.extents(&vg, lv).ok_or("is not linear").at(name);
-    let from = extents(source.volumes[0])?;
-    let to = extents(target.volumes[0])?;
+    let from = extents(source.data())?;
+    let to = extents(target.data())?;
     let mut done = progress.map_or(0, |progress| progress.done);
-    let others = Others::of(&mut opened, source.volumes[0])?;
+    let others = Others::of(&mut opened, source.data())?;
     let used = source.volumes.iter().chain(&target.volumes).flat_map(|part| disks(&vg, part));
     let paths = used.filter_map(|pv| Some(opened.world.pvs[opened.group().devices[pv]?].device.path.clone()));
     transport::late_writes::wait_for(paths).at(name)?;
     let bitmap = merged_bitmap(&opened, &mirrored, record.mirror(), [index, place]);
     if bitmap.is_none() {
-        check_readable(&mut opened, source.volumes[0], &(done..from.size()))?;
+        check_readable(&mut opened, source.data(), &(done..from.size()))?;
     }
-    let length = bitmap.as_ref().map_or(BLOCK, |(region, _)| BLOCK.min(*region));
+    let length = bitmap.as_ref().map_or(BLOCK, |bitmap| BLOCK.min(bitmap.region_bytes));
 
     let began = Instant::now();
     while done < from.size() && began.elapsed() < LOCKED_TIME_LIMIT {
         let block = done..from.size().min(done + length);
-        if bitmap.as_ref().is_some_and(|(_, bits)| Meta::is_clean_at(bits, from.size() / 512, done)) {
+        if bitmap.as_ref().is_some_and(|bitmap| Meta::is_clean_at(&bitmap.bytes, from.size() / 512, done)) {
             done = block.end;
             continue;
         }
         let bytes = match from.read(done, length).or_else(|_| others.read(&from, &block)) {
             Ok(bytes) => bytes,
-            Err(searched) => return Err(note_unreadable(&mut opened, source.volumes[0], &searched)),
+            Err(searched) => return Err(note_unreadable(&mut opened, source.data(), &searched)),
         };
         still_locked(opened.cluster.as_ref(), group)?;
         to.write(&Patch { place: done, bytes }).at(name)?;
@@ -151,9 +153,9 @@ fn piece(session: &Session, group: &str, image: Id, progress: &mut Option<Progre
     }
     let percent = u8::try_from(u128::from(done) * 100 / u128::from(from.size().max(1))).ok();
     // The bad sectors of a source that cannot be written may have been given up, so the legs need not be equal.
-    let retires = is_whole && !source.is_writable(&opened);
+    let drops_source = is_whole && !source.is_writable(&opened);
     record.change(|leg| {
-        if leg.copy.id == source.copy.id && retires {
+        if leg.copy.id == source.copy.id && drops_source {
             leg.mark(false, now(), UNWRITABLE);
             leg.rebuild = true;
         } else if leg.copy.id == target.copy.id && is_whole {
@@ -162,24 +164,27 @@ fn piece(session: &Session, group: &str, image: Id, progress: &mut Option<Progre
             leg.copy.fill = Some(Resync::after(leg.copy.fill, percent, now()));
         }
     })?;
-    if retires {
+    if drops_source {
         record.mend_pages(index, |_| true);
     }
     *progress = Some(Progress { done, revision: record.revision() });
     Ok(!is_whole)
 }
 
-/// The bytes of a region, and the merged bitmaps of a source and a stale leg. `None`: that leg needs a full resync.
-fn merged_bitmap(
-    opened: &Opened,
-    mirrored: &Mirrored<'_>,
-    mirror: &Mirror,
-    legs: [usize; 2],
-) -> Option<(u64, Vec<u8>)> {
+/// md's write-intent bitmap, which shows the regions in which two legs may differ.
+struct Bitmap {
+    /// The size of the region that one bit stands for.
+    region_bytes: u64,
+    /// The start of a leg's metadata volume, with the bits.
+    bytes: Vec<u8>,
+}
+
+/// Merges the bitmaps of two `legs`, the source and the stale leg. `None`: the stale leg needs a full resync.
+fn merged_bitmap(opened: &Opened, mirrored: &Mirrored<'_>, mirror: &Mirror, legs: [usize; 2]) -> Option<Bitmap> {
     let vg = opened.vg();
     let sectors = vg.sectors(mirrored.legs[0].image);
     let read = |index: usize| read_start_on_disk(&opened.world, &vg, mirrored.legs[index].meta?, Meta::LENGTH).ok();
-    let [_, stale] = legs;
+    let [source, stale] = legs;
     if mirror.legs[stale].rebuild {
         return None;
     }
@@ -194,5 +199,6 @@ fn merged_bitmap(
     }
     let mut bits = starts[0].take()?;
     Meta::merge(&mut bits, starts[1].as_ref()?, sectors);
-    Some((metas[legs[0]]?.region.into(), bits))
+    let region_bytes = metas[source]?.region.into();
+    Some(Bitmap { region_bytes, bytes: bits })
 }

@@ -1,6 +1,9 @@
-//! `--accept-stale` gives up writes that only an absent leg has. If that leg returns after all, somebody will want them.
-//! So it stays out of the mirror until its data has become a volume, and it has got other extents for its resync.
-//! Where there is no room for both, the volume gets a tag before the resync overwrites them, and cluster-stat reports it.
+//! Saves the writes that `--accept-stale` has given up, if the leg that has them returns.
+//!
+//! `--accept-stale` starts a volume from an older leg while the newest leg is absent. If that leg returns after all,
+//! the admin may want its writes. So the leg stays out of the mirror until its extents have become a separate volume,
+//! and it has got other extents for its resync. If there is no room for both, the resync overwrites the writes. The
+//! volume then gets a tag first, so that cluster-stat reports the loss.
 
 use lvm2_edit::{Places, given_up_name, keep_former_leg, keep_leg, note_overwritten};
 use lvm2_format::mirrored::{Leg, Mirrored};
@@ -17,14 +20,15 @@ use crate::cluster::legs::{self, Record};
 use crate::devices::{clear_on_disk, dm_uuid, top};
 
 /// What becomes of the newer writes on a leg that has returned.
-enum Fate {
+enum Outcome {
     /// They are in the volume of this name.
     Kept(String),
     /// The leg with this id has no other place for its resync.
     Overwritten { image: Id, why: Stop },
 }
 
-/// Keeps each such leg of these volumes that is back, if its volume is active here. Returns the group, locked as before.
+/// Saves the given-up writes of each returned leg of these volumes, if its volume is active here. Returns the group,
+/// locked as before.
 ///
 /// # Errors
 /// The group cannot be locked again.
@@ -45,7 +49,8 @@ pub fn keep_returned(session: &Session, opened: Opened, volumes: &[Id]) -> Resul
     Opened::lock_and_read(session, &vg.name, Purpose::Activate)
 }
 
-/// The first such leg of the volume that is back, beside a leg in sync.
+/// The volume, and its first leg that has given-up writes and is back. `None` also if no leg in sync is present, or if
+/// the volume is not active here.
 fn returned<'a>(session: &Session, opened: &Opened, vg: &'a Vg, volume: Id) -> Result<Option<(&'a Lv, Leg<'a>)>> {
     if !vg.is_clustered() {
         return Ok(None);
@@ -70,15 +75,16 @@ fn returned<'a>(session: &Session, opened: &Opened, vg: &'a Vg, volume: Id) -> R
 
 /// Keeps the writes of a returned leg of the volume, or notes their loss. Either way the leg can be resynced afterwards.
 fn settle(session: &Session, group: &str, volume: Id) -> Result<()> {
-    let (vg, fate) = change_group(session, group, |opened| {
-        let (change, fate) = keep(session, opened, volume)?;
-        Ok((change, (opened.vg(), fate)))
+    let (vg, outcome) = change_group(session, group, |opened| {
+        let (change, outcome) = keep(session, opened, volume)?;
+        Ok((change, (opened.vg(), outcome)))
     })?;
-    let (Some(lv), Some(fate)) = (vg.lvs.with_id(volume), fate) else { return Ok(()) };
+    let Some(lv) = vg.lvs.with_id(volume) else { return Ok(()) };
+    let Some(outcome) = outcome else { return Ok(()) };
     let what = format!("The newer writes that {group}/{} gave up", lv.name);
-    match fate {
-        Fate::Kept(name) => session.say.warning(format_args!("{what} are kept in {group}/{name}.")),
-        Fate::Overwritten { image, why } => {
+    match outcome {
+        Outcome::Kept(name) => session.say.warning(format_args!("{what} are kept in {group}/{name}.")),
+        Outcome::Overwritten { image, why } => {
             // The tag is written by now. In the other order a kill would leave no sign of the loss.
             release(session, group, image)?;
             session.say.warning(format_args!("{what} are overwritten: {}", why.message));
@@ -87,7 +93,7 @@ fn settle(session: &Session, group: &str, volume: Id) -> Result<()> {
     Ok(())
 }
 
-fn keep(session: &Session, opened: &mut Opened, volume: Id) -> Result<(Change, Option<Fate>)> {
+fn keep(session: &Session, opened: &mut Opened, volume: Id) -> Result<(Change, Option<Outcome>)> {
     let old = opened.vg();
     let Some((lv, leg)) = returned(session, opened, &old, volume)? else { return Ok((Change::Nothing, None)) };
     let Some(mirrored) = Mirrored::of(&old, lv) else { return Ok((Change::Nothing, None)) };
@@ -105,7 +111,7 @@ fn keep(session: &Session, opened: &mut Opened, volume: Id) -> Result<(Change, O
         Err(why) => {
             // The second copy of today's data matters more.
             let noted = note_overwritten(Vg::clone(&old), &lv.name)?;
-            return Ok((Change::Write(noted), Some(Fate::Overwritten { image: leg.image.id, why })));
+            return Ok((Change::Write(noted), Some(Outcome::Overwritten { image: leg.image.id, why })));
         }
     };
     check_change(session, opened, &vg)?;
@@ -117,7 +123,7 @@ fn keep(session: &Session, opened: &mut Opened, volume: Id) -> Result<(Change, O
     }
     // The record comes first. In the other order a kill would leave empty extents recorded as a complete leg.
     legs::replace(&old, lv, &mirrored, &homes)?;
-    Ok((Change::Write(vg), Some(Fate::Kept(kept))))
+    Ok((Change::Write(vg), Some(Outcome::Kept(kept))))
 }
 
 /// Lets the resync overwrite the leg `image`.
@@ -137,7 +143,8 @@ fn release(session: &Session, group: &str, image: Id) -> Result<()> {
     })
 }
 
-/// Keeps the former extents of such legs among the parts `moved`, which a rebuild has given other extents in `vg`.
+/// A rebuild has given the parts `moved` other extents in `vg`. Keeps the former extents of those legs among them that
+/// have given-up writes.
 ///
 /// # Errors
 /// The cluster has no majority.

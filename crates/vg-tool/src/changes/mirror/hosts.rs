@@ -13,7 +13,7 @@ use crate::changes::session::Session;
 use crate::cluster::homes::{host_of, nodes_by_owner};
 use crate::cluster::legs::Record;
 
-/// The host of each physical volume of the group.
+/// The host of each physical volume of the group. The name is empty for this host's disks, and for missing disks.
 #[must_use]
 pub fn hosts(opened: &Opened) -> Vec<String> {
     let nodes = opened.cluster.as_ref().map(|_| nodes_by_owner()).unwrap_or_default();
@@ -24,8 +24,10 @@ pub fn hosts(opened: &Opened) -> Vec<String> {
 /// The node whose disk has the start of a volume. `hosts` is the result of [`hosts`].
 #[must_use]
 pub fn home_of(opened: &Opened, hosts: &[String], vg: &Vg, lv: &Lv) -> String {
-    let host = disks(vg, lv).first().map(|pv| &hosts[*pv]).filter(|host| !host.is_empty());
-    host.or(opened.cluster.as_ref().map(|cluster| &cluster.node)).cloned().unwrap_or_default()
+    match disks(vg, lv).first() {
+        Some(&pv) if !hosts[pv].is_empty() => hosts[pv].clone(),
+        _ => opened.cluster.as_ref().map(|cluster| cluster.node.clone()).unwrap_or_default(),
+    }
 }
 
 /// Warns if all legs of the volume `name` are on the disks of one host.

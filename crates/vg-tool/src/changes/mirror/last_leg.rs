@@ -22,8 +22,9 @@ pub fn keep_last_leg(session: &Session, opened: Opened, lv: &Lv) -> Result<()> {
     let legs = Mirrored::of(&old, lv).map(|mirrored| mirrored.legs).unwrap_or_default();
     let is_whole = |leg: &&Leg<'_>| leg.parts().all(|part| missing::check_volume(opened.group(), &old, part).is_ok());
     let (left, lost): (Vec<_>, Vec<_>) = legs.iter().partition(is_whole);
+    // Any other conversion needs a clustered group, so `clustered` returns its refusal.
     let [Leg { meta: Some(meta), image }] = left[..] else { return clustered(&old, &lv.name).map(drop) };
-    in_use::everywhere(session, None, &old, &[lv])?;
+    in_use::check_inactive(session, None, &old, &[lv])?;
     let start = read_start_on_disk(&opened.world, &old, meta, Meta::LENGTH)?;
     if Meta::read(&start, old.sectors(lv)).is_some_and(|meta| meta.is_resyncing) {
         return Err(Stop::failed(format_args!("Cannot convert {name} while {} is not in sync.", image.name)));

@@ -1,4 +1,7 @@
-//! Keeps the extents of a lost copy until its successor is in sync, and gives them back if the rebuild cannot end. See
+//! Keeps the former extents of a mirror copy while it is rebuilt on another disk.
+//!
+//! The lost disk may return, and may then have the only complete data. So a hidden volume, the "holder", keeps these
+//! extents until the rebuilt copy is in sync. If the rebuild cannot end, the copy gets them back. See
 //! `lvm2_edit::Lost`.
 
 use lvm2_edit::{Lost, Move, Refusal, call_off_move, is_given_up, keep_lost, remove_volumes, take_back};
@@ -18,14 +21,15 @@ use crate::changes::{guest_md, in_use};
 use crate::cluster::legs::Record;
 use crate::disks::missing;
 
-/// A half or a leg.
+/// One copy of mirrored data: a half of a guest's mirror, or a leg of a mirrored volume.
 pub struct Parts<'a> {
-    /// The data first.
+    /// The volume with the data, followed by the volume with the leg's RAID metadata if there is one.
     pub volumes: Vec<&'a Lv>,
+    /// The cluster's record of this copy.
     pub copy: Copy,
 }
 
-/// The copies of the mirror that `lv` is, is a part of, or is a half of. Empty: it is nothing of these.
+/// All copies of a mirror. `lv` is a mirrored volume, a part of one, or a guest's half. Empty for any other volume.
 ///
 /// # Errors
 /// The cluster has no majority.
@@ -43,7 +47,12 @@ pub fn copies<'a>(opened: &mut Opened, vg: &'a Vg, lv: &'a Lv) -> Result<Vec<Par
         .collect())
 }
 
-impl Parts<'_> {
+impl<'a> Parts<'a> {
+    /// The volume that has the copy's data.
+    pub fn data(&self) -> &'a Lv {
+        self.volumes[0]
+    }
+
     pub fn is_in_reach(&self, opened: &Opened) -> bool {
         self.volumes.iter().all(|part| missing::check_volume(opened.group(), &opened.vg(), part).is_ok())
     }
@@ -97,7 +106,8 @@ pub fn repair_keeping<T>(
 }
 
 /// Calls off the rebuild of a copy of `lv`, if its source is out of reach and the copy that it replaces is back. That copy
-/// is then stale, and `--accept-stale` can start from it. Returns the group if there is no such rebuild.
+/// is then stale, and `--accept-stale` can start from it. Returns `None` if it has done so, and otherwise the locked
+/// group.
 ///
 /// # Errors
 /// The volume is active, or the group or the record cannot be changed. The same command then finishes the work.
@@ -108,13 +118,13 @@ pub fn call_off(session: &Session, mut opened: Opened, lv: &Lv) -> Result<Option
     if has_source {
         return Ok(Some(opened));
     }
-    let is_meant = |parts: &&Parts<'_>| Mirrored::of(&old, lv).is_some() || parts.volumes[0].id == lv.id;
+    let is_meant = |parts: &&Parts<'_>| Mirrored::of(&old, lv).is_some() || parts.data().id == lv.id;
     let Some(parts) = all.iter().filter(is_meant).find(|parts| parts.can_return(&opened, &old)) else {
         return Ok(Some(opened));
     };
     let since =
-        Lost::of(&old, parts.volumes[0]).and_then(|lost| lost.holder.creation.as_ref()).map_or(0, |(time, _)| *time);
-    in_use::everywhere(session, opened.cluster.as_mut(), &old, &[lv])?;
+        Lost::of(&old, parts.data()).and_then(|lost| lost.holder.creation.as_ref()).map_or(0, |(time, _)| *time);
+    in_use::check_inactive(session, opened.cluster.as_mut(), &old, &[lv])?;
     // The extents come first. In the other order a kill would leave the unfinished ones recorded as merely stale.
     let vg = parts.volumes.iter().try_fold(Vg::clone(&old), |vg, part| take_back(&vg, &part.name))?;
     change_opened(session, opened, |_| Ok((if vg == *old { Change::Nothing } else { Change::Write(vg) }, ())))?;
@@ -125,9 +135,9 @@ pub fn call_off(session: &Session, mut opened: Opened, lv: &Lv) -> Result<Option
     let mut opened = Opened::lock_and_read(session, &old.name, Purpose::Repair)?;
     let vg = opened.vg();
     let has_returned = |part: &&Lv| Lost::of(&vg, part).is_some_and(|lost| lost.has_returned);
-    let found = vg.lvs.with_id(lv.id).zip(vg.lvs.with_id(parts.volumes[0].id).filter(has_returned));
-    let (lv, data) =
-        found.ok_or_else(|| Stop::failed(format_args!("Another command has just changed {}.", parts.copy.volume)))?;
+    let changed = || Stop::failed(format_args!("Another command has just changed {}.", parts.copy.volume));
+    let lv = vg.lvs.with_id(lv.id).ok_or_else(changed)?;
+    let data = vg.lvs.with_id(parts.data().id).filter(has_returned).ok_or_else(changed)?;
     let home = home_of(&opened, &hosts(&opened), &vg, data);
     let change = |copy: &mut Copy| {
         if copy.id == parts.copy.id && copy.state.is_incomplete() {
@@ -168,14 +178,15 @@ pub fn free(session: &Session, mut opened: Opened) -> Result<()> {
     })
 }
 
+/// The names of the holders that can be removed, because their copy is no longer being rebuilt.
 fn needless(opened: &mut Opened) -> Result<Vec<String>> {
     let vg = opened.vg();
     let mut names = Vec::new();
     for lost in Lost::all(&vg).filter(|lost| !is_given_up(lost.holder)) {
         let all = lost.successor.map(|part| copies(opened, &vg, part)).transpose()?.unwrap_or_default();
-        let is_own =
+        let has_successor =
             |parts: &&Parts<'_>| lost.successor.is_some_and(|own| parts.volumes.iter().any(|it| it.id == own.id));
-        if !all.iter().find(is_own).is_some_and(|parts| parts.copy.state.is_incomplete()) {
+        if !all.iter().find(has_successor).is_some_and(|parts| parts.copy.state.is_incomplete()) {
             names.push(lost.holder.name.clone());
         }
     }

@@ -45,7 +45,8 @@ pub fn repair(session: &Session, group: &str, volume: &str, devices: &[String]) 
             Some(mirrored) => legs(session, opened, (lv, mirrored), places)?,
             None => guest_md::repair(session, opened, lv, places)?,
         };
-        Ok(new.map_or((Change::Nothing, false), |vg| (Change::Write(vg), true)))
+        let is_repaired = new.is_some();
+        Ok((new.map_or(Change::Nothing, Change::Write), is_repaired))
     })?;
     if is_repaired {
         session.say.result(format_args!("Faulty devices in {name} successfully replaced."));

@@ -1,4 +1,5 @@
-//! `lvchange --syncaction`, `--rebuild` and `--maxrecoveryrate`.
+//! The options of lvchange that maintain a volume's data: scrubs (`--syncaction`), a full resync of one copy
+//! (`--rebuild`), and the resync rate (`--maxrecoveryrate`). The other options in [`OPTIONS`] are passed on from here.
 
 use std::io::Write;
 

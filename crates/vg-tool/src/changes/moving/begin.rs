@@ -85,11 +85,12 @@ pub fn begin(session: &Session, request: Request<'_>) -> Result<(Vg, Vec<Id>)> {
             vg = begin_move(vg, leaving, Places { within: &within, hosts: &hosts }, &new, ids)?;
         }
 
+        // The checks and the warnings are about the group as it will be when all moves have ended.
         let at_end =
             Move::all(&vg).try_fold(vg.clone(), |now, pvmove| advance_move(&now, &pvmove.reserve.name, u32::MAX))?;
         separation::check(session, &old, &at_end)?;
-        let is_told = forecast::before_moving(session, opened, &at_end, &volumes);
-        if !is_told {
+        let has_warned = forecast::before_moving(session, opened, &at_end, &volumes);
+        if !has_warned {
             for (lv, parts) in &mirrors {
                 warn_of_last_host(session, opened, &at_end, &lv.name, parts);
             }
@@ -128,7 +129,8 @@ pub fn call_off(session: &Session, group: &str, from: Option<&str>) -> Result<(V
         let old = opened.vg();
         let from = from.map(|text| ranges::source(opened, text)).transpose()?;
         let is_meant = |pvmove: &Move<'_>| {
-            from.as_ref().zip(pvmove.volume).is_none_or(|(from, lv)| !extents_on(&old, lv, from).is_empty())
+            let Some(from) = &from else { return true };
+            pvmove.volume.is_none_or(|lv| !extents_on(&old, lv, from).is_empty())
         };
         let reserves: Vec<_> = Move::all(&old).filter(is_meant).map(|pvmove| pvmove.reserve).collect();
         let vg = reserves.iter().try_fold(Vg::clone(&old), |vg, reserve| call_off_move(vg, &reserve.name))?;

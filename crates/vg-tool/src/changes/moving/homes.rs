@@ -1,6 +1,8 @@
-//! The cluster's records say which host has each copy. Maintenance and failover rely on that, so a move clears the
-//! volume's host in the records. vg-keeper records the new host when the whole volume is on one host, and active.
-//! For a leg, the end of the move does that too.
+//! Updates the cluster's records of where a copy lies, its "home" host, while pvmove moves the copy.
+//!
+//! Maintenance and failover rely on that host, and a volume that is being moved has no single one. So a move clears the
+//! home in the records. vg-keeper records the new home when the whole volume is on one host, and active. For a leg, the
+//! end of the move does that too.
 
 use std::collections::BTreeSet;
 
@@ -13,16 +15,16 @@ use nines_proto::records::mirrors::Stored;
 ///
 /// # Errors
 /// The cluster has no majority.
-pub fn spread(client: &mut Client, id: &str, added: &BTreeSet<String>) -> Result<(), String> {
+pub fn clear_home(client: &mut Client, id: &str, added: &BTreeSet<String>) -> Result<(), String> {
     loop {
-        match try_spread(client, id, added) {
+        match try_clear_home(client, id, added) {
             Err(error) if error.refusal().is_some_and(|it| it.kind == ErrorKind::Changed) => {}
             done => return done.map_err(|error| error.with_causes()),
         }
     }
 }
 
-fn try_spread(client: &mut Client, id: &str, added: &BTreeSet<String>) -> Result<(), ClientError> {
+fn try_clear_home(client: &mut Client, id: &str, added: &BTreeSet<String>) -> Result<(), ClientError> {
     let change = |own: &str, home: &mut String, exports: &mut BTreeSet<String>| {
         if own == id {
             home.clear();
@@ -41,7 +43,8 @@ fn try_spread(client: &mut Client, id: &str, added: &BTreeSet<String>) -> Result
             entry.put(client, next)?;
         }
     }
-    for mut stored in client.keys(keys::MIRRORS, false)?.1.iter().filter_map(|entry| Stored::read(entry)?.ok()) {
+    let (_, mirrors) = client.keys(keys::MIRRORS, false)?;
+    for mut stored in mirrors.iter().filter_map(|entry| Stored::read(entry)?.ok()) {
         let mut next = stored.mirror.clone();
         for leg in &mut next.legs {
             change(&leg.copy.id, &mut leg.copy.home, &mut leg.copy.exports);

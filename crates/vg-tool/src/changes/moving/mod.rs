@@ -1,9 +1,11 @@
 //! Moves the data of volumes to other disks while they are in use: pvmove, and lvconvert --replace.
 //!
-//! A move is recorded in the group's metadata first (`lvm2_edit::Move`). The host that has the volume active then
-//! copies it piece by piece, and each piece ends with a change of the metadata. Until that change, all writes go to the
-//! old extents. So a move needs no recovery: after a kill, a crash or a migration, the next command copies the same
-//! piece again.
+//! A move is recorded in the group's metadata first (`lvm2_edit::Move`), as a "reserve": a hidden volume that holds the
+//! destination extents. The reserve's id also identifies the move.
+//!
+//! The host that has the volume active then copies it piece by piece, and each piece ends with a change of the
+//! metadata. Until that change, all writes go to the old extents. So a move needs no recovery: after a kill, a crash or
+//! a migration, the next command copies the same piece again.
 //!
 //! ```text
 //! begin    chooses the destinations, and records or aborts the moves
@@ -39,20 +41,23 @@ pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 /// The longest poll interval while another process carries out a move.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The locks on a move's reserve volume, or on a leg that is filled. Only their holder may write to the destination extents, or free them.
-pub struct Turn {
+/// The right to copy data into a move's reserve, or into a leg that is resynced while its volume is inactive. Only the
+/// holder may write to these extents or free them.
+pub struct CopyLock {
+    /// The connection that holds the lock against other hosts. `None` in a local group.
     pub cluster: Option<Cluster>,
+    /// The lock against the other processes of this host.
     _file: FileLock,
 }
 
-impl Turn {
+impl CopyLock {
     /// Takes the locks without waiting. `None`: another process holds them.
     pub fn take(session: &Session, vg: &Vg, target: &Lv) -> Result<Option<Self>> {
         let resource = vg.id_of(target);
         let file = FileLock::take(&session.conf.locking_dir(), &format!("M_{resource}"), Kind::Exclusive, false);
         let Ok(file) = file else { return Ok(None) };
         let mut cluster = Cluster::join_for(vg)?;
-        // This is the lock that a removal of the reserve volume needs too.
+        // A removal of `target` needs the same cluster lock, so its extents cannot be freed during the copy.
         if let Some(cluster) = &mut cluster {
             let is_locked = cluster.try_lock(&resource, Mode::Ex, "pvmove")?;
             if !is_locked {
@@ -75,7 +80,10 @@ pub fn run(session: &Session, request: Request<'_>, interval: Duration) -> Resul
     let (device, _) = ranges::split(request.from);
     follow(session, &vg, &reserves, device, interval)?;
     let opened = Opened::lock_and_read(session, request.group, Purpose::Activate)?;
-    if let Some(lv) = request.volumes(&opened.vg(), &ranges::source(&opened, request.from)?).first() {
+    let now = opened.vg();
+    let source = ranges::source(&opened, request.from)?;
+    let still_on_source = request.volumes(&now, &source);
+    if let Some(lv) = still_on_source.first() {
         let name = format!("{}/{}", vg.name, lv.name);
         return Err(Stop::failed(format_args!(
             "{name} is still on {device}: its move was called off, or it was put on that disk meanwhile."
@@ -85,17 +93,22 @@ pub fn run(session: &Session, request: Request<'_>, interval: Duration) -> Resul
     Ok(())
 }
 
-/// Carries out those of the `wanted` moves that this host can. Calls `tell` with the new metadata after each piece.
-/// Returns whether a move remains that another process has to carry out.
+/// Carries out the moves that `wanted` selects, as far as this host can. Calls `on_progress` with the new metadata
+/// after each piece. Returns whether a move remains that another process has to carry out.
 ///
 /// # Errors
 /// A move has failed, and can be resumed later. The other moves were still tried.
-pub fn work(session: &Session, vg: &Vg, wanted: &dyn Fn(&Move<'_>) -> bool, tell: &mut dyn FnMut(&Vg)) -> Result<bool> {
-    let mut is_left = false;
-    let mut failure = None::<Stop>;
+pub fn work(
+    session: &Session,
+    vg: &Vg,
+    wanted: &dyn Fn(&Move<'_>) -> bool,
+    on_progress: &mut dyn FnMut(&Vg),
+) -> Result<bool> {
+    let mut is_any_pending = false;
+    let mut failure: Option<Stop> = None;
     for pvmove in Move::all(vg).filter(wanted) {
-        match carry_out(session, vg, &pvmove, tell) {
-            Ok(has_ended) => is_left |= !has_ended,
+        match carry_out(session, vg, &pvmove, on_progress) {
+            Ok(has_ended) => is_any_pending |= !has_ended,
             Err(stop) => {
                 failure = Some(match failure {
                     Some(earlier) => earlier.then(stop.message),
@@ -104,16 +117,19 @@ pub fn work(session: &Session, vg: &Vg, wanted: &dyn Fn(&Move<'_>) -> bool, tell
             }
         }
     }
-    failure.map_or(Ok(is_left), Err)
+    match failure {
+        Some(stop) => Err(stop),
+        None => Ok(is_any_pending),
+    }
 }
 
-/// Returns whether the move has ended. It has not if another process or host has to carry it out.
-fn carry_out(session: &Session, vg: &Vg, pvmove: &Move<'_>, tell: &mut dyn FnMut(&Vg)) -> Result<bool> {
-    let Some(turn) = Turn::take(session, vg, pvmove.reserve)? else { return Ok(false) };
-    let mut mover = Mover::new(session, vg, pvmove.reserve.id, turn.cluster.as_ref());
+/// Copies all remaining pieces of one move. Returns false if another process or host has to do that.
+fn carry_out(session: &Session, vg: &Vg, pvmove: &Move<'_>, on_progress: &mut dyn FnMut(&Vg)) -> Result<bool> {
+    let Some(lock) = CopyLock::take(session, vg, pvmove.reserve)? else { return Ok(false) };
+    let mut mover = Mover::new(session, vg, pvmove.reserve.id, lock.cluster.as_ref());
     loop {
         match mover.piece()? {
-            Step::Moved(now) => tell(&now),
+            Step::Moved(now) => on_progress(&now),
             Step::Ended => return Ok(true),
             Step::Elsewhere => return Ok(false),
         }
@@ -130,12 +146,13 @@ pub fn follow(session: &Session, vg: &Vg, reserves: &[Id], what: &str, interval:
     let total: u64 = Move::all(vg).filter(wanted).map(|pvmove| u64::from(pvmove.total)).sum();
     let bytes = |extents: u64| extents.saturating_mul(vg.extent_size * 512);
     let left = |vg: &Vg| Move::all(vg).filter(wanted).map(|pvmove| pvmove.left.len() as u64).sum::<u64>();
-    let at_first = left(vg);
+    let left_at_start = left(vg);
     let mut printed = Instant::now();
-    let progress = Progress::new(session.say, what, bytes(at_first));
-    let mut tell = |now: &Vg| {
-        progress.show(bytes(at_first.saturating_sub(left(now))));
+    let progress = Progress::new(session.say, what, bytes(left_at_start));
+    let mut on_progress = |now: &Vg| {
+        progress.show(bytes(left_at_start.saturating_sub(left(now))));
         if !progress.is_shown() && left(now) > 0 && printed.elapsed() >= interval {
+            // In hundredths of a percent.
             let share = total.saturating_sub(left(now)) * 10_000 / total.max(1);
             session.say.result(format_args!("{what}: Moved: {}.{:02}%", share / 100, share % 100));
             printed = Instant::now();
@@ -144,9 +161,9 @@ pub fn follow(session: &Session, vg: &Vg, reserves: &[Id], what: &str, interval:
     let mut now = vg.clone();
     let mut has_waited = false;
     while Move::all(&now).any(|pvmove| wanted(&pvmove)) {
-        let is_left =
-            work(session, &now, &wanted, &mut tell).map_err(|stop| stop.then("To go on later: vg-tool pvmove"))?;
-        if is_left {
+        let is_any_pending = work(session, &now, &wanted, &mut on_progress)
+            .map_err(|stop| stop.then("To go on later: vg-tool pvmove"))?;
+        if is_any_pending {
             if !has_waited {
                 has_waited = true;
                 session
@@ -155,8 +172,10 @@ pub fn follow(session: &Session, vg: &Vg, reserves: &[Id], what: &str, interval:
             }
             wait_for_change(&now);
         }
-        now = Vg::clone(&Opened::lock_and_read(session, &vg.name, Purpose::Activate)?.vg());
-        tell(&now);
+        let opened = Opened::lock_and_read(session, &vg.name, Purpose::Activate)?;
+        now = Vg::clone(&opened.vg());
+        drop(opened);
+        on_progress(&now);
     }
     Ok(())
 }
@@ -165,8 +184,9 @@ pub fn follow(session: &Session, vg: &Vg, reserves: &[Id], what: &str, interval:
 fn wait_for_change(vg: &Vg) {
     let key = keys::group(vg.id.compact());
     let until = Instant::now() + POLL_INTERVAL;
-    let watch =
-        |mut client: Client| client.get(&key, true).and_then(|(at, _)| client.watch(&key, at, Some(POLL_INTERVAL)));
+    let watch = |mut client: Client| {
+        client.get(&key, true).and_then(|(revision, _)| client.watch(&key, revision, Some(POLL_INTERVAL)))
+    };
     if vg.is_clustered() {
         let watched = Client::connect(None).and_then(watch);
         if watched.is_ok() {

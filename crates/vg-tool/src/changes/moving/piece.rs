@@ -19,7 +19,7 @@ use crate::changes::opened::{Opened, Purpose};
 use crate::changes::sectors::{check_readable, note_unreadable};
 use crate::changes::session::Session;
 use crate::cluster::lock::{Cluster, lv_resource};
-use crate::devices::{Undisturbed, Writes};
+use crate::devices::{BlockedSignals, Writes};
 use crate::disks::dev::Device;
 use crate::disks::{backup, missing};
 
@@ -32,9 +32,11 @@ const SUSPENSION_TIME_LIMIT: Duration = Duration::from_millis(150);
 /// How often the written parts of a piece are copied again before the group is locked.
 const ROUNDS: usize = 4;
 
+/// The result of an attempt to move one piece.
 pub enum Step {
     /// The move continues with this metadata. It may not have advanced, if the volume was started or stopped.
     Moved(Rc<Vg>),
+    /// The metadata no longer has this move.
     Ended,
     /// Another host has the volume active.
     Elsewhere,
@@ -44,6 +46,7 @@ pub enum Step {
 pub struct Mover<'a> {
     session: &'a Session,
     group: &'a str,
+    /// The id of the hidden volume with the destination extents, which identifies the move.
     reserve: Id,
     /// The cluster connection that holds the lock of the move's reserve volume.
     lock: Option<&'a Cluster>,
@@ -53,8 +56,9 @@ pub struct Mover<'a> {
 
 /// The state that must stay the same while a piece of an active volume is copied. Otherwise the copy is repeated.
 #[derive(PartialEq, Eq)]
-struct Setting {
+struct Preconditions {
     volume: Id,
+    /// The first extent of the volume that has not moved yet.
     start: u32,
     /// The uuid of the device with the volume's extents, if it has one.
     device: Option<String>,
@@ -75,22 +79,30 @@ impl<'a> Mover<'a> {
         let mut opened = self.open()?;
         let vg = opened.vg();
         let Some(pvmove) = self.find(&vg) else { return Ok(Step::Ended) };
+        // A move without a volume has nothing to copy. Only its reserve is left to remove.
         let Some(lv) = pvmove.volume else { return self.commit(opened, &pvmove, 0) };
-        let Some(setting) = self.setting(&mut opened, &pvmove, lv)? else { return Ok(Step::Elsewhere) };
+        let Some(preconditions) = self.preconditions(&mut opened, &pvmove, lv)? else { return Ok(Step::Elsewhere) };
         let longest = u32::try_from(LONGEST_PIECE / vg.extent_size).unwrap_or(u32::MAX).max(1);
         let mut spans = Spans::open(&mut opened, &pvmove, longest.min(self.length), self.lock)?;
         if !spans.has_others() {
-            check_readable(&mut opened, lv, &(spans.sectors().start * 512..spans.sectors().end * 512))?;
+            let sectors = spans.sectors();
+            check_readable(&mut opened, lv, &(sectors.start * 512..sectors.end * 512))?;
         }
-        let copied = self.copy(opened, &pvmove, &setting, &mut spans);
+        let copied = self.copy(opened, &pvmove, &preconditions, &mut spans);
         match spans.unreadable.get().filter(|searched| !searched.pages.is_empty()) {
             Some(searched) => Err(note_unreadable(&mut self.open()?, lv, searched)),
             None => copied,
         }
     }
 
-    fn copy(&mut self, opened: Opened, pvmove: &Move<'_>, setting: &Setting, spans: &mut Spans<'_>) -> Result<Step> {
-        let Some(uuid) = setting.device.clone() else {
+    fn copy(
+        &mut self,
+        opened: Opened,
+        pvmove: &Move<'_>,
+        preconditions: &Preconditions,
+        spans: &mut Spans<'_>,
+    ) -> Result<Step> {
+        let Some(uuid) = preconditions.device.clone() else {
             spans.copy(&[spans.sectors()], LOCKED_TIME_LIMIT)?;
             return self.commit(opened, pvmove, spans.extents());
         };
@@ -106,23 +118,23 @@ impl<'a> Mover<'a> {
                 break;
             }
         }
-        self.switch(setting, spans, writes)
+        self.switch(preconditions, spans, writes)
     }
 
     /// Switches the active volume to the copied extents, or to the first of them if time runs out.
-    fn switch(&mut self, before: &Setting, spans: &mut Spans<'_>, mut writes: Writes<'_>) -> Result<Step> {
+    fn switch(&mut self, before: &Preconditions, spans: &mut Spans<'_>, mut writes: Writes<'_>) -> Result<Step> {
         let mut opened = self.open()?;
         let vg = opened.vg();
         let Some(pvmove) = self.find(&vg) else { return Ok(Step::Moved(vg)) };
         let Some(lv) = pvmove.volume else { return Ok(Step::Moved(vg)) };
-        let is_same = self.setting(&mut opened, &pvmove, lv)?.as_ref() == Some(before);
-        if !is_same || !writes.is_unbroken() || !spans.are_those_of(&mut opened, &pvmove) {
+        let is_same = self.preconditions(&mut opened, &pvmove, lv)?.as_ref() == Some(before);
+        if !is_same || !writes.is_unbroken() || !spans.is_still_valid_for(&mut opened, &pvmove) {
             return Ok(Step::Moved(vg));
         }
         spans.copy(&writes.since()?, LOCKED_TIME_LIMIT)?;
         self.prepare(&mut opened, &pvmove)?;
         // Block signals: if this command exited now, the volume would stay suspended until the next command.
-        let _undisturbed = Undisturbed::begin().at(&lv.name)?;
+        let _blocked_signals = BlockedSignals::begin().at(&lv.name)?;
         self.hold_and_write(opened, &pvmove, lv, spans, writes)
     }
 
@@ -150,7 +162,7 @@ impl<'a> Mover<'a> {
     }
 
     /// After the failure `stop` it is unknown whether the old or the new metadata is valid. Opening the group decides that.
-    fn settle_doubt(&self, opened: Opened, stop: Stop) -> Stop {
+    fn reopen_after_failure(&self, opened: Opened, stop: Stop) -> Stop {
         drop(opened);
         match self.open() {
             Ok(_) => stop,
@@ -163,7 +175,7 @@ impl<'a> Mover<'a> {
     }
 
     /// Reads the state that must not change during the copy. `None`: another host may write to the volume.
-    fn setting(&self, opened: &mut Opened, pvmove: &Move<'_>, lv: &Lv) -> Result<Option<Setting>> {
+    fn preconditions(&self, opened: &mut Opened, pvmove: &Move<'_>, lv: &Lv) -> Result<Option<Preconditions>> {
         let vg = opened.vg();
         let mut generation = None;
         if let Some(cluster) = &mut opened.cluster {
@@ -183,10 +195,10 @@ impl<'a> Mover<'a> {
         // Without device-mapper, a volume is known to be inactive only if nothing at all is built on its disks.
         let is_held =
             |pv: usize| opened.group().devices[pv].is_some_and(|at| opened.world.pvs[at].device.has_holders());
-        let is_asked =
+        let may_be_active =
             generation.is_some() || self.session.mapper().is_some() || disks(&vg, lv).into_iter().any(is_held);
-        let device = if is_asked { opened.activation(self.session)?.extents_device(lv)? } else { None };
-        Ok(Some(Setting { volume: lv.id, start: pvmove.left.start, device, generation }))
+        let device = if may_be_active { opened.activation(self.session)?.extents_device(lv)? } else { None };
+        Ok(Some(Preconditions { volume: lv.id, start: pvmove.left.start, device, generation }))
     }
 
     fn commit(&self, mut opened: Opened, pvmove: &Move<'_>, count: u32) -> Result<Step> {
@@ -202,8 +214,9 @@ impl<'a> Mover<'a> {
         let disks = disks(&vg, pvmove.reserve);
         let destinations = disks.into_iter().filter_map(|pv| Some(&opened.world.pvs[devices[pv]?].device));
         let exports = destinations.filter_map(Device::remote_address).collect();
-        let (Some(cluster), Some(lv)) = (opened.cluster.as_mut(), pvmove.volume) else { return Ok(()) };
-        homes::spread(&mut cluster.client, &vg.id_of(lv), &exports).at(format_args!("{}/{}", self.group, lv.name))
+        let Some(cluster) = &mut opened.cluster else { return Ok(()) };
+        let Some(lv) = pvmove.volume else { return Ok(()) };
+        homes::clear_home(&mut cluster.client, &vg.id_of(lv), &exports).at(format_args!("{}/{}", self.group, lv.name))
     }
 
     /// Writes the metadata with `count` more extents moved, and resumes the volume. The old metadata is not archived:
@@ -223,14 +236,14 @@ impl<'a> Mover<'a> {
         }
         let written = match precommitted.commit(session, opened.cluster.as_ref()) {
             Ok(written) => written,
-            Err(stop) => return Err(self.settle_doubt(opened, stop)),
+            Err(stop) => return Err(self.reopen_after_failure(opened, stop)),
         };
         opened.replace(vg);
         let is_everywhere = written.is_everywhere();
         match written.record(&opened.vg()) {
             Ok(()) => opened.finish_devices(session)?,
             Err(stop) if is_everywhere => return opened.finish_devices(session).and(Err(stop)),
-            Err(stop) => return Err(self.settle_doubt(opened, stop)),
+            Err(stop) => return Err(self.reopen_after_failure(opened, stop)),
         }
 
         if let (Some(cluster), Some(lv)) = (opened.cluster.as_mut(), pvmove.volume) {

@@ -40,12 +40,14 @@ pub struct Spans<'a> {
     extent_size: u64,
     /// The sector of the volume at which the piece begins.
     start: u64,
+    /// For each extent of the piece, its source and its destination.
     extents: Vec<[Place; 2]>,
     disks: BTreeMap<Id, OpenDisk>,
     lock: Option<&'a Cluster>,
     /// The volume and its other copies, for the bytes of bad sectors. `None`: the group is not clustered.
     copies: Option<(Extents, Others)>,
-    has_borrowed: AtomicBool,
+    /// Whether a bad sector has made this piece read from the other copies.
+    has_used_other_copies: AtomicBool,
     /// What the last copy could not read anywhere, if it has failed for that reason.
     pub unreadable: OnceLock<Searched>,
 }
@@ -83,15 +85,15 @@ impl<'a> Spans<'a> {
             disks,
             lock,
             copies,
-            has_borrowed: false.into(),
+            has_used_other_copies: false.into(),
             unreadable,
         })
     }
 
     /// Whether this piece still has the next extents of the move `pvmove`, and none of its disks was replaced. If it has
     /// bytes from another copy, that must still be in sync, and on the same extents.
-    pub fn are_those_of(&self, opened: &mut Opened, pvmove: &Move<'_>) -> bool {
-        if self.has_borrowed.load(Relaxed) && copies(opened, pvmove).ok().as_ref() != Some(&self.copies) {
+    pub fn is_still_valid_for(&self, opened: &mut Opened, pvmove: &Move<'_>) -> bool {
+        if self.has_used_other_copies.load(Relaxed) && copies(opened, pvmove).ok().as_ref() != Some(&self.copies) {
             return false;
         }
         let is_there = |identity: &Identity| opened.world.pvs.iter().any(|found| found.identity == *identity);
@@ -141,7 +143,7 @@ impl<'a> Spans<'a> {
         let memory = &mut memory[..bytes(sectors.end - sectors.start)];
         if let Err(error) = from.disk.read_aligned(source * 512, memory) {
             let start = (self.start + *extent as u64 * self.extent_size + sectors.start) * 512;
-            let borrowed = self.borrow(&(start..start + memory.len() as u64)).ok_or(error);
+            let borrowed = self.read_with_other_copies(&(start..start + memory.len() as u64)).ok_or(error);
             memory.copy_from_slice(&borrowed.at(format_args!("{}: cannot read sector {source}", from.name))?);
         }
         still_locked(self.lock, &self.group)?;
@@ -151,9 +153,9 @@ impl<'a> Spans<'a> {
     }
 
     /// Reads bytes with a bad sector among them. A write to that sector is counted like any other, and copied again.
-    fn borrow(&self, bytes: &Range<u64>) -> Option<Vec<u8>> {
+    fn read_with_other_copies(&self, bytes: &Range<u64>) -> Option<Vec<u8>> {
         let (own, others) = self.copies.as_ref()?;
-        self.has_borrowed.store(true, Relaxed);
+        self.has_used_other_copies.store(true, Relaxed);
         match others.read(own, bytes) {
             Ok(bytes) => Some(bytes),
             Err(searched) => {
@@ -179,6 +181,7 @@ fn bytes(sectors: u64) -> usize {
     usize::try_from(sectors * 512).unwrap_or(usize::MAX)
 }
 
+/// The source and the destination of each of the next `count` extents of a move.
 fn places(vg: &Vg, pvmove: &Move<'_>, count: u32) -> Vec<[Place; 2]> {
     let each = |runs: Vec<Run>| {
         let extents = runs.into_iter().flat_map(|run| (run.start..run.end()).map(move |at| (&vg.pvs[run.pv], at)));

@@ -1,4 +1,7 @@
-//! A volume group that a command has locked and read.
+//! A volume group that a command has locked and read. Nearly every change and activation starts with an [`Opened`].
+//!
+//! Opening takes this host's file lock and, for a clustered group, the cluster's lock. It also refuses stale metadata,
+//! and finishes what killed commands have left undone. Dropping the value releases the locks.
 
 mod catching_up;
 mod voting;
@@ -63,6 +66,7 @@ pub struct Opened {
     at: usize,
     /// The connection that holds the cluster's lock of a clustered group.
     pub cluster: Option<Cluster>,
+    /// Whether this command has already saved the old metadata in the archive.
     is_archived: bool,
     /// See [`Session::is_test`].
     is_test: bool,
@@ -81,8 +85,9 @@ impl Opened {
     /// # Errors
     /// The group does not exist, belongs to another host, or cannot be used for this purpose now.
     pub fn lock_and_read(session: &Session, name: &str, purpose: Purpose) -> Result<Self> {
-        Self::lock_and_choose(session, name, purpose, |world| {
-            session.selection.as_ref().map_or_else(|| world.index_of(name), |selection| selection.index_of(world, name))
+        Self::lock_and_choose(session, name, purpose, |world| match &session.selection {
+            Some(selection) => selection.index_of(world, name),
+            None => world.index_of(name),
         })
     }
 
@@ -107,6 +112,8 @@ impl Opened {
         let mut has_waited = false;
         // A start neither reads slow disks, nor tries unwritable ones again: a failing write can take long.
         let mut is_quick = !purpose.writes() && !session.options.has("poll");
+        // Which locks are needed shows only after the disks are read. So each `continue` changes something, and starts
+        // over.
         loop {
             let file = session.file_lock(&lock_name, Kind::Exclusive)?;
             let scan = if is_quick { World::scan_quickly } else { World::scan };
@@ -126,8 +133,9 @@ impl Opened {
                 continue;
             }
 
-            check(session, group, if purpose.writes() { Purpose::Activate } else { purpose })
-                .inspect_err(|_| warn(&world))?;
+            // The checks for a write follow in `prepare`, when the disks have caught up.
+            let early_purpose = if purpose.writes() { Purpose::Activate } else { purpose };
+            check(session, group, early_purpose).inspect_err(|_| warn(&world))?;
             if group.vg.is_exported() && purpose != Purpose::Import {
                 return Err(Stop::failed(format_args!("Volume group {name} is exported")));
             }

@@ -1,4 +1,5 @@
-//! Which commands need the vote of the other hosts while disks are missing, and which may break a tie.
+//! Decides which commands need the hosts' vote while disks of a clustered group are missing, and which may break a tie.
+//! The vote says whether this host may go on without those disks: see [`crate::cluster::reach`].
 
 use lvm2_format::Vg;
 use nines_proto::records::groups::Standing;
@@ -11,9 +12,10 @@ use crate::changes::session::Session;
 use crate::cluster::reach::{Reached, Vote};
 use crate::cluster::seqno::Newest;
 
+/// Whether the command needs the vote. Metadata that is too old is refused anyway.
 pub fn needs_vote(purpose: Purpose, vg: &Vg, newest: &Newest) -> bool {
-    newest.standing(vg) != Standing::TooOld
-        && (purpose.writes() || (purpose == Purpose::Activate && newest.is_interrupted(vg)))
+    let settles_interrupted_change = purpose == Purpose::Activate && newest.is_interrupted(vg);
+    newest.standing(vg) != Standing::TooOld && (purpose.writes() || settles_interrupted_change)
 }
 
 /// Decides a tie for this host: records the missing disks as behind, so that they count in no later vote.

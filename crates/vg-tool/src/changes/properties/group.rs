@@ -34,9 +34,11 @@ pub struct Properties {
     max_lv: Option<u32>,
     max_pv: Option<u32>,
     policy: Option<Policy>,
+    /// The number of metadata copies. 0 means unmanaged, and `u32::MAX` all.
     copies: Option<u32>,
     is_resizeable: Option<bool>,
     autoactivation: Option<bool>,
+    /// `Some(None)` detaches the profile.
     profile: Option<Option<String>>,
     /// In sectors.
     extent_size: Option<u64>,
@@ -53,11 +55,11 @@ impl Properties {
             return Err(wrong_usage(session.command, "Volume Group allocation policy cannot inherit from anything"));
         }
         // vgcreate has `--metadatacopies` too, but for its devices.
-        let is_short = session.command == "vgchange" && options.has("metadatacopies");
-        if is_short && options.has("vgmetadatacopies") {
+        let uses_short_name = session.command == "vgchange" && options.has("metadatacopies");
+        if uses_short_name && options.has("vgmetadatacopies") {
             return Err(Stop::usage("--metadatacopies and --vgmetadatacopies are synonyms. Please only supply one."));
         }
-        let copies = if is_short { "metadatacopies" } else { "vgmetadatacopies" };
+        let copies = if uses_short_name { "metadatacopies" } else { "vgmetadatacopies" };
         let system_id = options.value("systemid");
         if let Some(id) = system_id.filter(|id| !id.is_empty() && lvm2_format::name::check(id).is_err()) {
             return Err(bad_value("systemid", id));

@@ -13,7 +13,7 @@ pub const PROFILE_OPTIONS: &[Opt] = &[
     opt("detachprofile", None, None, "detach the profile"),
 ];
 
-/// The new profile. `Some(None)`: the profile is to be detached.
+/// The new profile. `None`: the profile stays as it is. `Some(None)`: it is to be detached.
 fn profile(options: &Options) -> Result<Option<Option<String>>> {
     match (options.value("metadataprofile").or(options.value("profile")), options.has("detachprofile")) {
         (Some(_), true) => Err(Stop::usage("Only one of --metadataprofile and --detachprofile permitted.")),

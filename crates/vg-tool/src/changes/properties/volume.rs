@@ -31,9 +31,11 @@ pub struct Properties {
     pub is_writeable: Option<bool>,
     pub is_skipped: Option<bool>,
     autoactivation: Option<bool>,
+    /// `Some(None)`: the volume inherits the group's allocation policy.
     policy: Option<Option<Policy>>,
-    /// As [`Lv::read_ahead`].
+    /// In sectors, as [`Lv::read_ahead`]. `Some(None)` is `auto`, and `Some(Some(-1))` is `none`.
     read_ahead: Option<Option<i64>>,
+    /// `Some(None)` detaches the profile.
     pub profile: Option<Option<String>>,
     pool: Pool,
 }
@@ -120,11 +122,12 @@ impl Properties {
         let is_single = || {
             matches!(lv.kind(), "striped" | "thin") && vg.with_dependents(lv).len() == 1 && mappable(&vg, lv).is_ok()
         };
-        if self.pool != Pool::default()
-            || (self.is_writeable.is_some() && (!is_single() || guest_md::is_half(opened, lv)?))
-        {
-            in_use::everywhere(session, opened.cluster.as_mut(), &vg, &[lv])?;
-        } else if self.is_writeable.is_some() && !in_use::or_changeable(session, opened, &[lv])?.is_empty() {
+        let changes_pool = self.pool != Pool::default();
+        let must_be_inactive =
+            changes_pool || (self.is_writeable.is_some() && (!is_single() || guest_md::is_half(opened, lv)?));
+        if must_be_inactive {
+            in_use::check_inactive(session, opened.cluster.as_mut(), &vg, &[lv])?;
+        } else if self.is_writeable.is_some() && !in_use::check_changeable(session, opened, &[lv])?.is_empty() {
             in_use::check_no_gate(session, &vg, lv)?;
             moving::check_none(&vg)?;
             reload(session, &vg, &new)?;

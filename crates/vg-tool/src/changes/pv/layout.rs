@@ -45,6 +45,7 @@ pub struct Layout {
     /// The extents begin at a multiple of this, plus `offset`.
     alignment: u64,
     offset: u64,
+    /// The size of the boot loader area. 0: there is none.
     bootloader: u64,
     /// The sector that gets the label.
     sector: u64,
@@ -52,6 +53,7 @@ pub struct Layout {
     pub size: Option<u64>,
     /// Whether to clear the first sectors.
     pub clear: bool,
+    /// Whether the metadata areas are only spares (`--metadataignore`).
     pub is_ignored: bool,
     /// The boot loader area and the extent area of the lost physical volume that the new one replaces.
     former: Option<(Option<Region>, Region)>,
@@ -65,7 +67,7 @@ impl Layout {
     pub fn parse(session: &Session) -> Result<Self> {
         let options = &session.options;
         // A size of 0 asks for the default, on the command line and in lvm.conf.
-        let given = |name: &str, unit| {
+        let from_option = |name: &str, unit| {
             let Some(text) = options.value(name) else { return Ok(None) };
             let bytes = size::parse_in(name, text, unit)?;
             if bytes > LARGEST_SIZE || (name.starts_with("dataalignment") && bytes % 512 != 0) {
@@ -73,7 +75,7 @@ impl Layout {
             }
             Ok((bytes > 0).then(|| bytes.next_multiple_of(512)))
         };
-        let set = |section, key, unit: u64| {
+        let configured = |section, key, unit: u64| {
             let bytes = u64::try_from(session.conf.number(section, key)?).ok()?.checked_mul(unit)?;
             (1..=LARGEST_SIZE).contains(&bytes).then_some(bytes)
         };
@@ -89,20 +91,22 @@ impl Layout {
                 Some("2") => 2,
                 Some(other) => return Err(bad_value("metadatacopies", other)),
             },
-            area: given("metadatasize", 'm')?.or(set("metadata", "pvmetadatasize", 512)).unwrap_or(ALIGNMENT - PAGE),
-            alignment: given("dataalignment", 'k')?
-                .or(set("devices", "data_alignment", 1 << 10))
-                .or(set("devices", "default_data_alignment", 1 << 20))
+            area: from_option("metadatasize", 'm')?
+                .or(configured("metadata", "pvmetadatasize", 512))
+                .unwrap_or(ALIGNMENT - PAGE),
+            alignment: from_option("dataalignment", 'k')?
+                .or(configured("devices", "data_alignment", 1 << 10))
+                .or(configured("devices", "default_data_alignment", 1 << 20))
                 .unwrap_or(ALIGNMENT),
-            offset: given("dataalignmentoffset", 'k')?.unwrap_or(0),
-            bootloader: given("bootloaderareasize", 'm')?.unwrap_or(0),
+            offset: from_option("dataalignmentoffset", 'k')?.unwrap_or(0),
+            bootloader: from_option("bootloaderareasize", 'm')?.unwrap_or(0),
             sector: match options.value("labelsector") {
                 None => 1,
                 Some(text) => {
                     text.parse().ok().filter(|it| *it < SECTORS).ok_or_else(|| bad_value("labelsector", text))?
                 }
             },
-            size: given("setphysicalvolumesize", 'm')?,
+            size: from_option("setphysicalvolumesize", 'm')?,
             clear: options.yes_no("zero")?.unwrap_or(true) && !options.has("uuid"),
             is_ignored: options.yes_no("metadataignore")?.unwrap_or(false),
             former: None,

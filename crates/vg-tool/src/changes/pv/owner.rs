@@ -25,7 +25,7 @@ pub enum Owner {
     Unnamed,
     /// The disk may be in use. Its label has no in-use flag, because LVM2 before 2.02.99 wrote it, and the disk has no
     /// active metadata area.
-    Untold,
+    OldLabel,
     /// A metadata area cannot be read.
     Unreadable,
     /// The label itself is damaged, or the disk cannot be read.
@@ -42,6 +42,7 @@ impl Owner {
         let pv = &world.pvs[at];
         let text = || pv.areas.iter().find_map(|area| area.text.as_ref().map(|vg| vg.name.clone()));
         let unread = || pv.areas.iter().find_map(|area| area.problem.as_ref()?.group.clone());
+        // The group that lists the disk, or else the name in the disk's own metadata, even if that is damaged.
         let named = world.group_of(at).map(|(group, _)| group.vg.name.clone()).or_else(text).or_else(unread);
         let is_spare = |header: &lvm2_format::mda::Header| header.is_ignored();
         match named {
@@ -49,7 +50,7 @@ impl Owner {
             None if pv.areas.iter().any(|area| area.problem.is_some()) => Self::Unreadable,
             None if pv.label.is_used() => Self::Unnamed,
             None if pv.label.extension.is_none() && pv.areas.iter().all(|area| area.header.iter().all(is_spare)) => {
-                Self::Untold
+                Self::OldLabel
             }
             None => Self::Nobody,
         }
@@ -62,7 +63,7 @@ impl Owner {
             Self::Nobody => format!("PV {name} is not used."),
             Self::Group(group) => format!("PV {name} is used by VG {group} so please use vgreduce first."),
             Self::Unnamed => format!("PV {name} is used by a VG but its metadata is missing."),
-            Self::Untold => format!("PV {name} may be used by a VG: its label is too old to tell."),
+            Self::OldLabel => format!("PV {name} may be used by a VG: its label is too old to tell."),
             Self::Unreadable if std::path::Path::new(name).starts_with(transport::devices()) => {
                 format!("PV {name} may be used by a VG: its metadata cannot be read. It is another host's disk.")
             }
@@ -88,7 +89,7 @@ impl Owner {
 
     /// Whether the admin wants to take the disk although it is in use. Asks, unless `--yes` was given.
     #[must_use]
-    pub fn overruled(&self, session: &Session, doing: &str, name: &str) -> bool {
+    pub fn confirm_override(&self, session: &Session, doing: &str, name: &str) -> bool {
         let question = format!("Really {doing} physical volume \"{name}\" {}?", self.whose());
         session.options.has("yes") || ask(question)
     }
@@ -99,8 +100,11 @@ impl Owner {
 /// # Errors
 /// The disk has the only copy of a protected domain's volume.
 pub fn warn_of_volumes(session: &Session, world: &World, device: &Device) -> Result<()> {
-    let found = world.pv_on(device).and_then(|pv| world.group_of(pv)).filter(|(group, _)| group.vg.is_clustered());
-    let Some((vg, at)) = found.map(|(group, at)| (&group.vg, at)) else { return Ok(()) };
+    let Some((group, at)) = world.pv_on(device).and_then(|pv| world.group_of(pv)) else { return Ok(()) };
+    let vg = &group.vg;
+    if !vg.is_clustered() {
+        return Ok(());
+    }
     let parts = volumes_on(vg, &[vg.pvs[at].id]);
     let is_elsewhere = |leg: &Leg<'_>| leg.parts().all(|part| !parts.contains(&part.name));
     let volumes = parts.iter().filter_map(|part| vg.lv(part)).map(|part| vg.whole(part).unwrap_or(part));
@@ -165,7 +169,7 @@ pub fn check_free(session: &Session, world: &World, device: &Device) -> Result<(
         }
     }
     warn_of_volumes(session, world, device)?;
-    if !owner.overruled(session, "INITIALIZE", &name) {
+    if !owner.confirm_override(session, "INITIALIZE", &name) {
         return Err(Stop::failed(format_args!("{name}: physical volume not initialized.")));
     }
     session.say.warning(format_args!("Forcing physical volume creation on {name} {}", owner.whose()));

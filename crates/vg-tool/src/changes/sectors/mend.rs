@@ -11,7 +11,7 @@ use crate::changes::opened::{Opened, Purpose};
 use crate::changes::session::Session;
 use crate::cluster::lock::still_locked;
 
-/// A sector that no other copy has stays in the record.
+/// Repairs each recorded bad sector of the volume and its parts. A sector that no other copy has stays in the record.
 ///
 /// # Errors
 /// The volume is active, or its disk cannot be written.

@@ -36,10 +36,12 @@ pub fn check_readable(opened: &mut Opened, lv: &Lv, bytes: &Range<u64>) -> Resul
     }
 }
 
+/// The cluster's record of the volume's bad sectors. Empty in a local group.
 fn recorded(opened: &mut Opened, lv: &Lv) -> Result<Unreadable> {
     let vg = opened.vg();
     let Some(cluster) = &mut opened.cluster else { return Ok(Unreadable::default()) };
-    Ok(Unreadable::get(&mut cluster.client, &vg.id_of(lv)).at(&vg.name)?.0)
+    let (record, _) = Unreadable::get(&mut cluster.client, &vg.id_of(lv)).at(&vg.name)?;
+    Ok(record)
 }
 
 /// Records the pages of `lv` that no copy has. Returns the error for the command that has met them.
@@ -70,7 +72,7 @@ fn refusal(vg: &Vg, lv: &Lv, page: u64) -> Stop {
 /// is recorded again when it is read, so a failure here does no harm.
 pub fn forget(opened: &mut Opened, old: &Vg) {
     let new = opened.vg();
-    let is_same = |lv: &Lv, now: &Lv| (&old.name, &lv.name, &lv.segments) == (&new.name, &now.name, &now.segments);
+    let is_same = |lv: &Lv, now: &Lv| old.name == new.name && lv.name == now.name && lv.segments == now.segments;
     let changed = old.lvs.iter().filter(|lv| !new.lvs.with_id(lv.id).is_some_and(|now| is_same(lv, now)));
     let keys: Vec<_> = changed.map(|lv| format!("{UNREADABLE}{}", old.id_of(lv))).collect();
     if keys.is_empty() {

@@ -1,5 +1,6 @@
-//! The legs that may have the last good bytes of a bad sector, although they cannot simply be used: they are stale, or out
-//! of reach.
+//! The last resort for a bad sector that no copy in sync has: the bytes of a stale leg, or else zeros.
+//!
+//! A stale leg may lack later writes, so it is used only when an admin has run `lvchange --zero-unreadable`.
 
 use std::cmp::Reverse;
 use std::fs::File;
@@ -22,17 +23,19 @@ use crate::disks::missing;
 /// Each sector that is given up gets a line in this file. `$VG_TOOL_ZEROED` names another one.
 const LOG: &str = "/var/log/vg-tool-zeroed.log";
 
+/// The stale and the unreachable legs beside a leg that has a bad sector.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Older {
     /// The volume or the leg with the bad sector, as VG/LV.
     name: String,
-    /// Each with its name and the date of its data, the newest first.
+    /// The stale legs in reach, the newest first. Each has a description for messages, and its place on the disks.
     legs: Vec<(String, Extents)>,
     /// A leg that has had all data, and is out of reach.
     away: Option<String>,
 }
 
 impl Older {
+    /// No legs at all, so that lost sectors become zeros.
     pub fn none(vg: &Vg, part: &Lv) -> Self {
         Self { name: format!("{}/{}", vg.name, part.name), legs: Vec::new(), away: None }
     }
@@ -44,16 +47,16 @@ impl Older {
     pub fn of(opened: &mut Opened, part: &Lv) -> Result<Self> {
         let vg = opened.vg();
         let (own, others): (Vec<_>, Vec<_>) =
-            copies(opened, &vg, part)?.into_iter().partition(|it| it.volumes[0].id == part.id);
+            copies(opened, &vg, part)?.into_iter().partition(|it| it.data().id == part.id);
         if own.is_empty() || vg.whole(part).is_none() {
             return Ok(Self::none(&vg, part));
         }
         // For each leg with complete data: the time of that data, the volume that has it, and whether the leg is in sync.
         let complete = others.iter().filter_map(|leg| {
             if leg.copy.has_had_all() {
-                return Some((leg.copy.since, leg.volumes[0], leg.copy.is_in_sync()));
+                return Some((leg.copy.since, leg.data(), leg.copy.is_in_sync()));
             }
-            let holder = Lost::of(&vg, leg.volumes[0]).filter(|lost| !lost.has_returned)?.holder;
+            let holder = Lost::of(&vg, leg.data()).filter(|lost| !lost.has_returned)?.holder;
             Some((holder.creation.as_ref()?.0, holder, false))
         });
         let (there, away): (Vec<_>, Vec<_>) =
@@ -75,10 +78,13 @@ impl Older {
         self.legs.iter().map(|(name, _)| name.as_str())
     }
 
+    /// Checks that no unreachable leg may have the lost bytes.
+    ///
     /// # Errors
     /// A leg that may have the bytes cannot be read now.
     pub fn check_in_reach(&self) -> Result<()> {
-        let (Some(away), name) = (&self.away, &self.name) else { return Ok(()) };
+        let Some(away) = &self.away else { return Ok(()) };
+        let name = &self.name;
         let force = format!("vg-tool lvchange --zero-unreadable --force {}", whole_name(name));
         Err(Stop::failed(format_args!("{away} may have the data that {name} has lost, and cannot be reached."))
             .then(format_args!("Bring its disk back. If the disk is gone for good: {force}")))

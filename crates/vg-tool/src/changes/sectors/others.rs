@@ -22,7 +22,9 @@ const SEARCH_TIME_LIMIT: Duration = Duration::from_secs(20);
 /// The other copies in sync of a half, or of a leg's data.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Others {
+    /// Where each of these copies lies on its disks.
     copies: Vec<Extents>,
+    /// Whether they are halves of a guest's mirror. Unlike legs, halves may have the same data at different offsets.
     are_halves: bool,
     /// Set if a person has given up the sectors that these copies lack.
     older: Option<Older>,
@@ -34,10 +36,10 @@ impl Others {
     pub fn of(opened: &mut Opened, lv: &Lv) -> Result<Self> {
         let vg = opened.vg();
         let (own, others): (Vec<_>, Vec<_>) =
-            copies(opened, &vg, lv)?.into_iter().partition(|it| it.volumes[0].id == lv.id);
+            copies(opened, &vg, lv)?.into_iter().partition(|it| it.data().id == lv.id);
         let others =
             others.iter().filter(|parts| !own.is_empty() && parts.copy.is_in_sync() && parts.is_in_reach(opened));
-        let copies = others.filter_map(|parts| opened.world.extents(&vg, parts.volumes[0])).collect();
+        let copies = others.filter_map(|parts| opened.world.extents(&vg, parts.data())).collect();
         let older = if super::recorded(opened, lv)?.given_up { Some(Older::of(opened, lv)?) } else { None };
         Ok(Self { copies, older, are_halves: vg.whole(lv).is_none() })
     }
@@ -60,13 +62,15 @@ impl Others {
         read.find(|bytes| bytes.len() as u64 == PAGE)
     }
 
+    /// The other copies that can supply this page of `own`, each with the page's offset there.
     fn sources(&self, own: &Extents, page: u64) -> Vec<Source<'_>> {
         let place = |other: &Extents| {
             if !self.are_halves {
                 return Some(page);
             }
             // Where md lists bad blocks, a half can be read but does not have the guest's data.
-            if Superblock::of(other).ok()??.lacks_data() {
+            let Ok(Some(superblock)) = Superblock::of(other) else { return None };
+            if superblock.lacks_data() {
                 return None;
             }
             same_place([own, other], page..page + PAGE).ok()?

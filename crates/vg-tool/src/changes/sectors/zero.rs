@@ -27,7 +27,7 @@ pub fn zero_unreadable(session: &Session, group: &str, volume: &str) -> Result<(
     let name = format!("{group}/{volume}");
     let mut opened = open(session, group)?;
     let mut pages = 0;
-    let mut offers = Vec::new();
+    let mut stale_legs = Vec::new();
     let mut unwritable = None;
     for (part, record) in recorded(&mut opened, volume)? {
         let vg = opened.vg();
@@ -37,7 +37,7 @@ pub fn zero_unreadable(session: &Session, group: &str, volume: &str) -> Result<(
             unwritable = Some(part);
         }
         pages += record.pages.len();
-        offers.extend(older.names().map(str::to_owned));
+        stale_legs.extend(older.names().map(str::to_owned));
     }
     // Do not hold the group's lock while a person thinks.
     drop(opened);
@@ -46,16 +46,16 @@ pub fn zero_unreadable(session: &Session, group: &str, volume: &str) -> Result<(
         return Ok(());
     }
     let kib = pages as u64 * PAGE / 1024;
-    let fate = if offers.is_empty() {
+    let consequence = if stale_legs.is_empty() {
         "become zeros for good.".to_owned()
     } else {
-        let offers = offers.join(", or ");
+        let stale_legs = stale_legs.join(", or ");
         format!(
-            "get the bytes of {offers}, which may lack later writes. What cannot be read there becomes zeros, as all does with --force."
+            "get the bytes of {stale_legs}, which may lack later writes. What cannot be read there becomes zeros, as all does with --force."
         )
     };
     let which = if unwritable.is_some() { "All bad sectors".to_owned() } else { format!("Up to {kib} KiB") };
-    if !session.options.has("yes") && !ask(format_args!("{which} of {name} {fate} Go on?")) {
+    if !session.options.has("yes") && !ask(format_args!("{which} of {name} {consequence} Go on?")) {
         return Err(Stop::failed(format_args!("Logical volume {name} not changed.")));
     }
 

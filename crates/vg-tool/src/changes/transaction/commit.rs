@@ -22,23 +22,31 @@ use crate::disks::dev::Disk;
 use crate::disks::groups::World;
 use crate::disks::scan::Found;
 
+/// One metadata area to write.
 #[derive(Clone)]
 struct Target {
+    /// The index in [`Writer::disks`].
     disk: usize,
+    /// The device's name, for messages.
     name: String,
+    /// The area's header before the change.
     old: Header,
+    /// Where the new text goes in the area.
     new: Slot,
 }
 
 /// The devices of a group, open for writing.
 #[derive(Default)]
 pub struct Writer {
+    /// Each device with its name.
     disks: Vec<(String, Disk)>,
+    /// The metadata areas that get the new text.
     targets: Vec<Target>,
     /// The metadata areas that are marked as ignored.
     spares: Vec<Target>,
     /// The areas that are to be ignored after the commit, because the group has enough others.
     surplus: Vec<Target>,
+    /// The labels that are still to be written, each with its index in `disks`.
     labels: Vec<(usize, Label)>,
     /// The PV id of each entry of `disks`.
     ids: Vec<Id>,
@@ -180,7 +188,8 @@ impl Writer {
         for target in &self.targets {
             let header = Header { slots: [target.new, Slot::default()], ..target.old };
             let written = still_locked(lock, group).and_then(|()| self.write_header(target.disk, &header));
-            match written.and_then(|()| self.disks[target.disk].1.sync().at(&target.name)) {
+            let (_, disk) = &self.disks[target.disk];
+            match written.and_then(|()| disk.sync().at(&target.name)) {
                 Ok(()) => committed += 1,
                 Err(stop) => self.failed.push((self.ids[target.disk], stop)),
             }
@@ -289,7 +298,8 @@ impl Writer {
     }
 
     fn write_text(&self, target: &Target, text: &[u8]) -> Result<()> {
-        write_text(&self.disks[target.disk].1, &target.old, target.new.offset, text).at(&target.name)
+        let (_, disk) = &self.disks[target.disk];
+        write_text(disk, &target.old, target.new.offset, text).at(&target.name)
     }
 
     fn write_header(&self, disk: usize, header: &Header) -> Result<()> {

@@ -14,7 +14,8 @@ use crate::args::say::ask_within;
 use crate::args::stop::{Context, Result, Stop};
 use crate::changes::session::Session;
 
-/// The command holds the group's lock while it asks, and a failover waits a minute for that lock.
+/// How long a question waits for its answer. The command holds the group's lock meanwhile, and a failover waits only a
+/// minute for that lock.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a change does to a volume.
@@ -34,7 +35,7 @@ pub enum Harm {
 }
 
 impl Harm {
-    fn predicate(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::Removal => "is about to be removed",
             Self::Shrinking => "is about to shrink, and to lose the data at its end",
@@ -150,8 +151,11 @@ pub fn confirm(session: &Session, vg: &Vg, harms: &[(String, Harm)]) -> Result<(
     let mut harmed = Vec::new();
     for disk in disks(vg)? {
         let Some((_, harm)) = harms.iter().find(|(volume, _)| *volume == disk.volume) else { continue };
-        if disk.is_protected && !(harm.is_allowed_for_half() && is_half(&disk)?) {
-            return Err(disk.refusal());
+        if disk.is_protected {
+            let is_exempt = harm.is_allowed_for_half() && is_half(&disk)?;
+            if !is_exempt {
+                return Err(disk.refusal());
+            }
         }
         if !session.confirmed.borrow().contains(&disk.volume) {
             harmed.push((disk, *harm));
@@ -161,7 +165,7 @@ pub fn confirm(session: &Session, vg: &Vg, harms: &[(String, Harm)]) -> Result<(
         return Ok(());
     }
     for (Disk { volume, domain, .. }, harm) in &harmed {
-        session.say.warning(format_args!("{volume}, a disk of the enrolled domain {domain}, {}.", harm.predicate()));
+        session.say.warning(format_args!("{volume}, a disk of the enrolled domain {domain}, {}.", harm.description()));
     }
     if !is_answered(session) && !ask_within("Do you really want to go on?", ANSWER_TIMEOUT) {
         return Err(Stop::failed(format_args!("Volume group {} not changed.", vg.name)));
@@ -181,7 +185,7 @@ fn is_half(disk: &Disk) -> Result<bool> {
     Ok(entry.is_some_and(|entry| entry.record.copies.iter().any(|copy| copy.volume == disk.volume)))
 }
 
-/// For `--accept-stale`, which is an answer in itself.
+/// Refuses a disk of a protected domain, and asks nothing. It is for `--accept-stale`, which counts as a confirmation.
 ///
 /// # Errors
 /// The volume is a disk of a protected domain, or cluster-join does not answer.

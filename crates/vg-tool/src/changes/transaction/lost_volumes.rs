@@ -32,7 +32,8 @@ fn record(session: &Session, vg: &Vg, before: &BTreeSet<String>, now: &BTreeSet<
     let mut lacks = newest.lacks().to_vec();
     if !before.is_subset(now) {
         let mut client = Client::connect(None).at(&vg.name)?;
-        for entry in client.keys(keys::DOMAIN, true).at(&vg.name)?.1 {
+        let (_, enrolments) = client.keys(keys::DOMAIN, true).at(&vg.name)?;
+        for entry in enrolments {
             let volumes = serde_json::from_str::<Enrolment>(&entry.value).unwrap_or_default().volumes;
             for volume in volumes.into_iter().filter(|volume| before.contains(volume) && !now.contains(volume)) {
                 let domain = clean(&entry.key[keys::DOMAIN.len()..]);

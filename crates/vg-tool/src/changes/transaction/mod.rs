@@ -140,7 +140,7 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
 /// The change needs a missing disk, or a volume whose requests wait.
 pub fn check_change(session: &Session, opened: &Opened, new: &Vg) -> Result<()> {
     missing::check_change(&opened.world, opened.group(), new)?;
-    restack::check_flowing(session, &opened.vg(), new)
+    restack::check_no_queued_requests(session, &opened.vg(), new)
 }
 
 /// Writes the group, and updates the devices of the volumes that are active here to match it.
@@ -155,7 +155,8 @@ fn commit(session: &Session, opened: &mut Opened, vg: Vg) -> Result<()> {
     let written = restack::hold_mirrors(session, opened, &vg).and_then(|()| {
         legs::prepare(&old, &vg)?;
         let pools = restack::prepare(session, opened, &vg)?;
-        Ok((opened.write(session, &mut vg)?, pools))
+        let written = opened.write(session, &mut vg)?;
+        Ok((written, pools))
     });
     let (written, pools) = written.map_err(|stop| match opened.finish_devices(session) {
         Ok(()) => stop,
@@ -286,7 +287,7 @@ pub fn create_group(
     }
     let _lock = session.file_lock(&format!("V_{name}"), Kind::Exclusive)?;
     let world = World::scan(&session.conf, &session.filter);
-    session.warn(&world, |_| false);
+    session.warn_of_disks(&world);
     if world.groups.iter().any(|group| group.vg.name == name) {
         return Err(Stop::failed(format_args!("A volume group called {name} already exists.")));
     }

@@ -11,11 +11,11 @@ use crate::changes::session::Session;
 use crate::cluster::lock::still_locked;
 use crate::devices::{await_gates, clear_on_disk};
 
-/// The roots of the families that differ in `new` and stay, as `old` and as `new` has each.
+/// The families that change and still exist in `new`. Each pair is a family's root volume in `old`, and in `new`.
 fn changed_families<'a>(old: &'a Vg, new: &'a Vg) -> Vec<(&'a Lv, &'a Lv)> {
     let differs = |lv: &&Lv| {
         old.name != new.name
-            || new.lvs.with_id(lv.id).is_none_or(|other| (&other.name, &other.segments) != (&lv.name, &lv.segments))
+            || new.lvs.with_id(lv.id).is_none_or(|other| other.name != lv.name || other.segments != lv.segments)
     };
     let changed = old.lvs.iter().filter(differs).map(|lv| old.root(lv).id);
     let added = new.lvs.iter().filter(|lv| old.lvs.with_id(lv.id).is_none()).map(|lv| new.root(lv).id);
@@ -29,7 +29,7 @@ fn changed_families<'a>(old: &'a Vg, new: &'a Vg) -> Vec<(&'a Lv, &'a Lv)> {
 ///
 /// # Errors
 /// The requests of a family that would change wait for a disk.
-pub fn check_flowing(session: &Session, old: &Vg, new: &Vg) -> Result<()> {
+pub fn check_no_queued_requests(session: &Session, old: &Vg, new: &Vg) -> Result<()> {
     let Some(mapper) = session.mapper() else { return Ok(()) };
     if !old.is_clustered() {
         return Ok(());

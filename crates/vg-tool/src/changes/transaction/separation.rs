@@ -15,11 +15,11 @@ use crate::changes::session::Session;
 /// A leg or the log would get a disk that the rules forbid.
 pub fn check(session: &Session, old: &Vg, new: &Vg) -> Result<()> {
     let alloc = values::alloc(&session.options, &session.conf)?;
-    let log_is_apart = session.conf.flag("allocation", "mirror_logs_require_separate_pvs", false);
-    if alloc.tags.is_empty() && !log_is_apart {
+    let log_needs_own_disk = session.conf.flag("allocation", "mirror_logs_require_separate_pvs", false);
+    if alloc.tags.is_empty() && !log_needs_own_disk {
         return Ok(());
     }
-    let gained = |part: &Lv| {
+    let new_disks_of = |part: &Lv| {
         let before = old.lvs.with_id(part.id).map(|part| disks(old, part)).unwrap_or_default();
         let is_new = |pv: &usize| before.iter().all(|known| old.pvs[*known].id != new.pvs[*pv].id);
         disks(new, part).into_iter().filter(is_new).collect::<Vec<_>>()
@@ -39,13 +39,16 @@ pub fn check(session: &Session, old: &Vg, new: &Vg) -> Result<()> {
         let legs = || mirrored.legs.iter().map(|leg| leg.image);
         for leg in legs() {
             let others = legs().filter(|other| other.id != leg.id).flat_map(|other| disks(new, other));
-            let pairs: Vec<_> = others.flat_map(|other| gained(leg).into_iter().map(move |own| (own, other))).collect();
+            let pairs: Vec<_> =
+                others.flat_map(|other| new_disks_of(leg).into_iter().map(move |own| (own, other))).collect();
             if let Some(tag) = pairs.into_iter().find_map(|(own, other)| alloc.shared_tag(new, own, other)) {
                 return refuse(format!("two legs would be on disks with the tag {tag} of cling_tag_list"));
             }
         }
-        let meets = |part: &Lv, other: &Lv| gained(part).iter().any(|pv| disks(new, other).contains(pv));
-        if mirrored.log.is_some_and(|log| log_is_apart && legs().any(|leg| meets(log, leg) || meets(leg, log))) {
+        let gains_disk_of = |part: &Lv, other: &Lv| new_disks_of(part).iter().any(|pv| disks(new, other).contains(pv));
+        if mirrored.log.is_some_and(|log| {
+            log_needs_own_disk && legs().any(|leg| gains_disk_of(log, leg) || gains_disk_of(leg, log))
+        }) {
             return refuse("its log would be on the disk of a leg, against mirror_logs_require_separate_pvs".into());
         }
     }

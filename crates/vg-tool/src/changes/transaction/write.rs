@@ -19,11 +19,15 @@ use crate::disks::{archive, backup};
 /// Metadata that is on the disks, and that no reader sees yet.
 pub struct Precommitted {
     pub writer: Writer,
+    /// The group's name.
     group: String,
+    /// The cluster's record of the group. `None` for a local group.
     newest: Option<Newest>,
     /// The ids of the disks that did not get the metadata, because they are missing or were replaced.
     behind: Vec<Id>,
+    /// The size and the free space of each host's disks, for the cluster's record.
     hosts: BTreeMap<String, Space>,
+    /// The disks that this host could reach when the other hosts' reports were checked.
     reached: Reached,
 }
 
@@ -34,11 +38,11 @@ impl Precommitted {
     /// No disk has reported a successful write.
     pub fn commit(mut self, session: &Session, lock: Option<&Cluster>) -> Result<Written> {
         let failed = self.writer.commit(&self.group, session.say, lock)?;
-        let voted_on = self.reached.missing.len();
+        let missing_before = self.reached.missing.len();
         self.reached.note_failed(&failed);
-        let shrunk = if self.reached.missing.len() > voted_on { Some(self.reached) } else { None };
+        let still_reached = if self.reached.missing.len() > missing_before { Some(self.reached) } else { None };
         let behind = self.behind.into_iter().chain(failed).collect();
-        Ok(Written { newest: self.newest, hosts: self.hosts, behind, shrunk })
+        Ok(Written { newest: self.newest, hosts: self.hosts, behind, still_reached })
     }
 }
 
@@ -48,8 +52,8 @@ pub struct Written {
     newest: Option<Newest>,
     behind: Vec<Id>,
     hosts: BTreeMap<String, Space>,
-    /// The disks that are left, if the commit has lost some.
-    shrunk: Option<Reached>,
+    /// The disks that are still in reach, if the commit has lost some. The hosts' reports must then be checked again.
+    still_reached: Option<Reached>,
 }
 
 impl Written {
@@ -66,7 +70,7 @@ impl Written {
     pub fn record(self, vg: &Vg) -> Result<()> {
         let behind = self.behind.iter().map(Id::to_string).collect();
         let Some(newest) = self.newest else { return Ok(()) };
-        let may_record = self.shrunk.as_ref().map_or(Ok(()), Reached::check);
+        let may_record = self.still_reached.as_ref().map_or(Ok(()), Reached::check);
         let recorded = may_record.and_then(|()| newest.commit(vg, behind, self.hosts));
         recorded.map_err(|stop| stop.then(format_args!("VG {} has changed on its disks nevertheless.", vg.name)))
     }
@@ -100,8 +104,8 @@ pub fn precommit(
         }
     }
     let is_unwritable = |at: &usize| world.groups.iter().any(|it| it.unwritable.contains(&world.pvs[*at].label.id));
-    let (unwritable, disks): (Vec<_>, Vec<_>) =
-        replaced::adopt(session, world, vg, left_out)?.into_iter().partition(is_unwritable);
+    let present = replaced::adopt(session, world, vg, left_out)?;
+    let (unwritable, disks): (Vec<_>, Vec<_>) = present.into_iter().partition(is_unwritable);
     for name in unwritable.into_iter().map(|at| world.pvs[at].device.name()) {
         session
             .say

@@ -17,7 +17,8 @@ use crate::disks::dev;
 const DISKS: &str = "/run/lvm/pvs_online";
 const GROUPS: &str = "/run/lvm/vgs_online";
 
-/// Notes the disks on the command line. Without any, it begins afresh with all disks.
+/// Notes the disks on the command line. Without any, it begins afresh with all disks. Returns whether
+/// every note and activation has succeeded.
 ///
 /// # Errors
 /// The notes cannot be written.
@@ -44,7 +45,10 @@ pub fn note(session: &Session) -> Result<bool> {
         let names = |text: &String| *text == numbers(&world.pvs[*at].device) || target::pv(&world, text) == Ok(*at);
         options.args.is_empty() || options.args.iter().any(names)
     };
-    let members = (0..world.pvs.len()).filter(is_named).filter_map(|at| Some((&world.pvs[at], world.group_of(at)?.0)));
+    let members = (0..world.pvs.len()).filter(is_named).filter_map(|at| {
+        let (group, _) = world.group_of(at)?;
+        Some((&world.pvs[at], group))
+    });
     // A clustered volume is activated only for its domain, never because a disk has appeared.
     let own =
         members.filter(|(_, it)| !it.vg.is_clustered() && !it.vg.is_exported() && session.check_access(&it.vg).is_ok());
@@ -57,6 +61,7 @@ pub fn note(session: &Session) -> Result<bool> {
         if !options.has("activate") || !vg.pvs.iter().all(|pv| Path::new(DISKS).join(pv.id.compact()).exists()) {
             return Ok(true);
         }
+        // Only the command that creates the group's note activates the group.
         match File::create_new(Path::new(GROUPS).join(&vg.name)) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(true),
             created => created.at(GROUPS).and_then(|_| switch_group(session, &vg.name, Some(LvMode::Exclusive))),

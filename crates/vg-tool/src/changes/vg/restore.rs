@@ -51,7 +51,7 @@ pub fn restore(session: &Session, vg: Vg, is_chosen: bool) -> Result<()> {
                 ))
                 .then("If it is gone for good, see vgreduce --removemissing."));
             }
-            in_use::everywhere(session, cluster.as_mut(), now, &changed_volumes(now, &vg))?;
+            in_use::check_inactive(session, cluster.as_mut(), now, &changed_volumes(now, &vg))?;
             guest_md::check_places(cluster.as_mut(), &world, now, &vg)?;
             enrolled::confirm_restore(session, now, &vg)?;
             guest_md::prepare(session, cluster.as_mut(), &world, now, &vg)?;
@@ -59,9 +59,9 @@ pub fn restore(session: &Session, vg: Vg, is_chosen: bool) -> Result<()> {
         None => {
             // Ask the cluster even about a local group: it may have become clustered after the file was written.
             let mut asked = cluster.as_mut().or(global.cluster.as_mut());
-            in_use::all_others(session, asked.as_deref_mut(), &vg)?;
+            in_use::check_active_are_in(session, asked.as_deref_mut(), &vg)?;
             if !is_forced {
-                in_use::everywhere(session, asked, &vg, &vg.lvs.iter().collect::<Vec<_>>()).map_err(|stop| {
+                in_use::check_inactive(session, asked, &vg, &vg.lvs.iter().collect::<Vec<_>>()).map_err(|stop| {
                     stop.then("If you are sure that the file describes the active volumes, use --force.")
                 })?;
             }

@@ -44,7 +44,7 @@ pub fn prepare(session: &Session, opened: &mut Opened) -> Result<()> {
         return Err(newest.refusal(&vg, &vote));
     }
     let domains = Entry::all(&mut cluster.client).at(name)?;
-    let mirrors = cluster.client.keys(keys::MIRRORS, false).at(name)?.1;
+    let (_, mirrors) = cluster.client.keys(keys::MIRRORS, false).at(name)?;
     let mirrors: Vec<_> = mirrors.iter().filter_map(|entry| Stored::read(entry)?.ok()).collect();
     let legs = mirrors.iter().flat_map(|stored| &stored.mirror.legs).map(|leg| &leg.copy);
     let copies: Vec<_> = domains.iter().flat_map(|entry| &entry.record.copies).chain(legs).collect();
@@ -88,8 +88,8 @@ pub fn prepare(session: &Session, opened: &mut Opened) -> Result<()> {
         return Ok(());
     }
     confirm_for_domains(session, &vg, &newest, &moved)?;
-    if !moved.is_empty() && !session.options.has("yes") && !ask("Are the disks with the newer metadata gone for good?")
-    {
+    let must_ask = !moved.is_empty() && !session.options.has("yes");
+    if must_ask && !ask("Are the disks with the newer metadata gone for good?") {
         return Err(Stop::failed(format_args!("VG {name} is not changed.")));
     }
     // A disk that is away may have had newer metadata, which gave the former extents to another volume.

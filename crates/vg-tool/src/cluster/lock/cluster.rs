@@ -52,7 +52,8 @@ pub struct Cluster {
     locks: Vec<String>,
 }
 
-/// Without this, cluster-join would take the command for a killed one, and search all of /proc for its children.
+/// Releases the locks explicitly. Otherwise cluster-join would assume that the command was killed, and search all of
+/// /proc for its children.
 impl Drop for Cluster {
     fn drop(&mut self) {
         for resource in self.locks.drain(..) {

@@ -39,9 +39,9 @@ impl FileLock {
         let path = dir.join(name);
         // Every command first locks the file `NAME:aux`. A writer keeps that lock while it waits, so later readers
         // cannot starve the writer.
-        let aside = Self::flock(&dir.join(format!("{name}:aux")), FlockArg::LockExclusive, wait)?;
+        let queue_lock = Self::flock(&dir.join(format!("{name}:aux")), FlockArg::LockExclusive, wait)?;
         if kind == Kind::Shared {
-            drop(aside);
+            drop(queue_lock);
             return Self::flock(&path, FlockArg::LockShared, wait);
         }
         Self::flock(&path, FlockArg::LockExclusive, wait)
@@ -97,7 +97,7 @@ fn claim(dir: &Path) -> io::Result<()> {
 
 fn is_same(lock: &File, path: &Path) -> bool {
     match (lock.metadata(), fs::metadata(path)) {
-        (Ok(ours), Ok(there)) => (ours.dev(), ours.ino()) == (there.dev(), there.ino()),
+        (Ok(ours), Ok(there)) => ours.dev() == there.dev() && ours.ino() == there.ino(),
         _ => false,
     }
 }

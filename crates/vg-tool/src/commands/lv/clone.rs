@@ -43,30 +43,34 @@ const TAG: &str = "unfinished-clone";
 
 const CLONE_A_SNAPSHOT: &str = "Make a snapshot with lvcreate -s, and clone that.";
 
-type Name = (String, String);
+/// The names of a volume's group and of the volume.
+struct Name {
+    vg: String,
+    lv: String,
+}
 
 fn run(session: &Session) -> Result<u8> {
     let [from, to, devices @ ..] = session.options.args.as_slice() else { return Err(no_such_syntax("clone")) };
     session.refuse_test()?;
     session.check_may_change()?;
     let name = |text| match Named::volume(&session.conf, text)? {
-        Named { vg, lv: Some(lv) } => Ok((vg, lv)),
+        Named { vg, lv: Some(lv) } => Ok(Name { vg, lv }),
         Named { .. } => Err(wrong_usage("clone", "Please specify a logical volume path.")),
     };
-    let from: Name = name(from)?;
-    let to: Name = name(to)?;
-    check_new_volume("clone", &to.0, &to.1)?;
-    check_new_volume("clone", &to.0, &(to.1.clone() + UNFINISHED))?;
+    let from = name(from)?;
+    let to = name(to)?;
+    check_new_volume("clone", &to.vg, &to.lv)?;
+    check_new_volume("clone", &to.vg, &(to.lv.clone() + UNFINISHED))?;
     let stays_active = values::activation(&session.options)?.is_some();
-    lvm2_format::name::check(&from.0).and(lvm2_format::name::check(&from.1)).map_err(Stop::usage)?;
+    lvm2_format::name::check(&from.vg).and(lvm2_format::name::check(&from.lv)).map_err(Stop::usage)?;
     // Allow only one clone of a source volume at a time: a second clone would find the volume in use.
-    let turn = format!("C_{}", lvm2_format::name::dm_name(&from.0, &from.1));
-    let _turn = FileLock::take(&session.conf.locking_dir(), &turn, Kind::Exclusive, true)?;
+    let source_lock = format!("C_{}", lvm2_format::name::dm_name(&from.vg, &from.lv));
+    let _source_lock = FileLock::take(&session.conf.locking_dir(), &source_lock, Kind::Exclusive, true)?;
     let (source, was_active) = open_source(session, &from)?;
     let cloned = clone(session, &source, &to, devices, stays_active);
     drop(source);
     if !was_active && let Err(stop) = deactivate(session, &from) {
-        session.say.warning(format_args!("{}/{} stays active: {}", from.0, from.1, stop.message));
+        session.say.warning(format_args!("{}/{} stays active: {}", from.vg, from.lv, stop.message));
     }
     cloned.map(|()| OK)
 }
@@ -77,13 +81,13 @@ fn absent(vg: &str, lv: &str) -> Refusal {
 
 /// Opens the volume to be copied. Also returns whether it was active before.
 fn open_source(session: &Session, name: &Name) -> Result<(Side, bool)> {
-    let mut opened = Opened::lock_and_read(session, &name.0, Purpose::Activate)?;
+    let mut opened = Opened::lock_and_read(session, &name.vg, Purpose::Activate)?;
     let vg = opened.vg();
     let is_volume = |lv: &&lvm2_format::Lv| !lv.is_pool() && lvm2_format::roles::Roles::of(&vg).is_visible(lv);
-    let lv = vg.lv(&name.1).filter(is_volume).ok_or_else(|| absent(&name.0, &name.1))?;
+    let lv = vg.lv(&name.lv).filter(is_volume).ok_or_else(|| absent(&name.vg, &name.lv))?;
     let device = session.is_active(&vg, lv)?;
     if device.as_ref().is_some_and(|device| device.open_count > 0 && !device.read_only) {
-        return Err(Stop::failed(format_args!("Logical volume {}/{} in use.", name.0, name.1))
+        return Err(Stop::failed(format_args!("Logical volume {}/{} in use.", name.vg, name.lv))
             .then(format_args!("It could change while it is copied. {CLONE_A_SNAPSHOT}")));
     }
     // Several hosts may read a volume that none of them can write.
@@ -95,29 +99,31 @@ fn open_source(session: &Session, name: &Name) -> Result<(Side, bool)> {
     } else if !is_shared && let Some(cluster) = &mut opened.cluster {
         cluster.check_exclusive(&vg, lv)?;
     }
-    Ok((Side::open(&session.nodes.path(&name.0, &name.1), false)?, device.is_some()))
+    let source = Side::open(&session.nodes.path(&name.vg, &name.lv), false)?;
+    let was_active = device.is_some();
+    Ok((source, was_active))
 }
 
 fn deactivate(session: &Session, name: &Name) -> Result<()> {
-    let mut opened = Opened::lock_and_read(session, &name.0, Purpose::Activate)?;
+    let mut opened = Opened::lock_and_read(session, &name.vg, Purpose::Activate)?;
     let vg = opened.vg();
-    opened.activation(session)?.off(lvm2_edit::find(&vg, &name.1)?)
+    opened.activation(session)?.off(lvm2_edit::find(&vg, &name.lv)?)
 }
 
 fn clone(session: &Session, source: &Side, to: &Name, devices: &[String], stays_active: bool) -> Result<()> {
     let size = source.size()?;
     let began = Instant::now();
-    let group = &to.0;
-    let unfinished = to.1.clone() + UNFINISHED;
+    let group = &to.vg;
+    let unfinished = to.lv.clone() + UNFINISHED;
     // Only one command at a time may create this destination volume, even from different sources.
-    let making = format!("N_{}", lvm2_format::name::dm_name(group, &to.1));
+    let making = format!("N_{}", lvm2_format::name::dm_name(group, &to.lv));
     let _making = FileLock::take(&session.conf.locking_dir(), &making, Kind::Exclusive, false)
-        .map_err(|stop| stop.then(format_args!("Another command is making {group}/{}.", to.1)))?;
+        .map_err(|stop| stop.then(format_args!("Another command is making {group}/{}.", to.lv)))?;
     discard(session, group, &unfinished)?;
     let (id, zeros) = change_group(session, group, |opened| begin(session, opened, to, size, devices))?;
     let copied = Side::open(&session.nodes.path(group, &unfinished), true).and_then(|target| {
         let before = source.changes();
-        let data = copy(source, &target, zeros, &Progress::new(session.say, &format!("{group}/{}", to.1), size))?;
+        let data = copy(source, &target, zeros, &Progress::new(session.say, &format!("{group}/{}", to.lv), size))?;
         // A domain may start on the source during the copy, because domains have priority. So check for writes.
         if source.changes() == before {
             return Ok(data);
@@ -133,9 +139,10 @@ fn clone(session: &Session, source: &Side, to: &Name, devices: &[String], stays_
         let lv = old.lv(&unfinished).filter(|lv| lv.id == id).ok_or_else(|| absent(group, &unfinished))?;
         let vg = Retag { add: Vec::new(), remove: vec![TAG.into()] }.volume(Vg::clone(&old), &unfinished)?;
         let vg =
-            rename_volume(set_volume(vg, &unfinished, VolumeProperty::ActivationSkip, false)?, &unfinished, &to.1)?;
+            rename_volume(set_volume(vg, &unfinished, VolumeProperty::ActivationSkip, false)?, &unfinished, &to.lv)?;
         if stays_active {
-            return Ok((Change::Reactivate(vg, in_use::or_unused(session, opened, &[lv])?), ()));
+            let to_reactivate = in_use::check_renamable(session, opened, &[lv])?;
+            return Ok((Change::Reactivate(vg, to_reactivate), ()));
         }
         opened.deactivate_for_good(session, lv)?;
         Ok((Change::Write(vg), ()))
@@ -144,10 +151,11 @@ fn clone(session: &Session, source: &Side, to: &Name, devices: &[String], stays_
     let size = in_words(size / 512);
     let seconds = began.elapsed().as_secs_f64();
     session.say.result(format_args!("Copied {size} in {seconds:.1} s, of which {data} are not zeros."));
-    session.say.result(format_args!("Logical volume \"{}\" created.", to.1));
+    session.say.result(format_args!("Logical volume \"{}\" created.", to.lv));
     Ok(())
 }
 
+/// Plans the unfinished destination volume. Also returns its id, and how the copy must treat ranges of zeros.
 fn begin(
     session: &Session,
     opened: &mut Opened,
@@ -156,9 +164,9 @@ fn begin(
     devices: &[String],
 ) -> Result<(Change, (Id, Zeros))> {
     let old = opened.vg();
-    let volume = to.1.clone() + UNFINISHED;
-    if old.lv(&to.1).is_some() {
-        return Err(Refusal::VolumeExists { vg: to.0.clone(), lv: to.1.clone() }.into());
+    let volume = to.lv.clone() + UNFINISHED;
+    if old.lv(&to.lv).is_some() {
+        return Err(Refusal::VolumeExists { vg: to.vg.clone(), lv: to.lv.clone() }.into());
     }
     let new = create::new_volume(session, &volume, size.div_ceil(old.extent_size * 512))?;
     let id = new.id;

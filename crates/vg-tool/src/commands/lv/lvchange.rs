@@ -8,7 +8,7 @@ use lvm2_format::{Lv, Vg};
 use replica::host_raid::parked;
 
 use crate::args::keep_going::{each, exit_code};
-use crate::args::options::{Opt, opt};
+use crate::args::options::{Opt, Options, opt};
 use crate::args::stop::{Context, OK, Result, Stop, no_such_syntax, wrong_usage};
 use crate::args::values::{self, LvMode, TAG_OPTIONS};
 use crate::changes::guest_md::Alone;
@@ -64,6 +64,35 @@ const DEVICE_OPTIONS: &[Opt] = &[
     ),
 ];
 
+/// What `--activate` asks for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wanted {
+    /// The option is absent.
+    Unchanged,
+    Inactive,
+    Active(LvMode),
+}
+
+impl Wanted {
+    fn parse(options: &Options) -> Result<Self> {
+        if !options.has("activate") {
+            return Ok(Self::Unchanged);
+        }
+        Ok(match values::activation(options)? {
+            Some(mode) => Self::Active(mode),
+            None => Self::Inactive,
+        })
+    }
+
+    /// The mode in which to activate the volumes. `None`: they are not to be activated.
+    fn mode(self) -> Option<LvMode> {
+        match self {
+            Self::Active(mode) => Some(mode),
+            Self::Unchanged | Self::Inactive => None,
+        }
+    }
+}
+
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
     let retag = values::retag(options)?;
@@ -73,7 +102,9 @@ fn run(session: &Session) -> Result<u8> {
         ["activate", "gate", "park", "refresh", "monitor", "poll"].into_iter().any(|option| options.has(option));
     let resyncs = resync::OPTIONS.iter().filter(|option| options.has(option.long)).count();
     let is_keep_alone = options.has("keep") && !options.has("repair-from");
-    if options.args.is_empty() || is_keep_alone || resyncs + usize::from(is_change || is_switch) != 1 {
+    // Each option of `resync` is a job of its own. Changes and switches together count as one.
+    let jobs = resyncs + usize::from(is_change || is_switch);
+    if options.args.is_empty() || is_keep_alone || jobs != 1 {
         return Err(no_such_syntax("lvchange"));
     }
     if resyncs == 1 {
@@ -85,7 +116,7 @@ fn run(session: &Session) -> Result<u8> {
         }
         return Ok(OK);
     }
-    let wanted = if options.has("activate") { Some(values::activation(options)?) } else { None };
+    let wanted = Wanted::parse(options)?;
     let selections = Selection::parse(&session.conf, &options.args)?;
     if is_switch && is_change {
         session.say.warning("Combining activation change with other commands is not advised.");
@@ -132,14 +163,17 @@ fn change(session: &Session, selection: &Selection, retag: &Retag, properties: &
 }
 
 /// Carries out `--activate` (its value is `wanted`), `--gate`, `--park` and `--refresh`. Returns whether all succeeded.
-fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<LvMode>>) -> Result<bool> {
+fn switch_all(session: &Session, selection: &Selection, wanted: Wanted) -> Result<bool> {
     let is_plain = !["gate", "park", "refresh"].into_iter().any(|it| session.options.has(it));
-    let is_off = wanted == Some(None) && is_plain;
-    let with_parts = is_off || (is_plain && wanted.is_some() && pool_part::is_confirmed(session));
+    let mode = wanted.mode();
+    let is_off = wanted == Wanted::Inactive && is_plain;
+    let with_parts = is_off || (is_plain && mode.is_some() && pool_part::is_confirmed(session));
     let purpose = if is_off { Purpose::Deactivate } else { Purpose::Activate };
     let mut opened = Opened::lock_and_read(session, &selection.vg, purpose)?;
     // No snapshot is given up for the activation of a whole group.
-    if let (Some(Some(_)), Some(names)) = (wanted, &selection.lvs) {
+    if mode.is_some()
+        && let Some(names) = &selection.lvs
+    {
         opened = lost_snapshots::give_up_missing(session, opened, names)?;
     }
     if session.options.has("refresh") {
@@ -152,11 +186,11 @@ fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<Lv
         broken = lost_snapshots::broken(session, &opened, &selection.volumes(&vg), is_off)?;
     }
     let complete = each_visible(&vg, selection, with_parts, |lv| {
-        if let Some(wanted) = wanted {
-            let switch = |opened: &mut Opened| switch(session, opened, lv, wanted);
+        if wanted != Wanted::Unchanged {
+            let switch = |opened: &mut Opened| switch(session, opened, lv, mode);
             // `--accept-stale` discards a mirror's other copies, so it applies only to explicitly named volumes.
             match session.options.value("accept-stale") {
-                Some(reason) if wanted.is_some() && selection.lvs.is_some() => {
+                Some(reason) if mode.is_some() && selection.lvs.is_some() => {
                     enrolled::refuse_protected(&opened.vg(), lv)?;
                     Alone::for_writing(session, &mut opened, lv, reason, switch)?;
                 }
@@ -197,7 +231,7 @@ fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<Lv
 fn each_visible(vg: &Vg, selection: &Selection, with_parts: bool, mut work: impl FnMut(&Lv) -> Result<()>) -> bool {
     let roles = Roles::of(vg);
     let done = each(selection.volumes(vg), |lv| {
-        if !(roles.is_visible(lv) || (with_parts && pool_part::is_one(vg, lv))) {
+        if !(roles.is_visible(lv) || (with_parts && pool_part::is_pool_part(vg, lv))) {
             return Err(Stop::failed(format_args!("Operation not permitted on hidden LV {}/{}.", vg.name, lv.name)));
         }
         work(lv).map(|()| true)

@@ -64,22 +64,27 @@ fn run(session: &Session) -> Result<u8> {
 
     let (group, lv) = name(&options.args[0])?;
     let devices = &options.args[1..];
-    match (mirrors, options.value("splitmirrors").zip(options.value("name"))) {
-        (Some(mirrors), _) => convert::set_legs(session, (&group, &lv), mirrors, devices)?,
-        (_, Some(("1", new))) => {
-            let new = new.strip_prefix(&format!("{group}/")).unwrap_or(new);
-            convert::split(session, (&group, &lv), new, devices)?;
+    if let Some(mirrors) = mirrors {
+        convert::set_legs(session, (&group, &lv), mirrors, devices)?;
+    } else if let Some(count) = options.value("splitmirrors")
+        && let Some(new) = options.value("name")
+    {
+        if count != "1" {
+            return Err(bad_value("splitmirrors", count));
         }
-        (_, Some((count, _))) => return Err(bad_value("splitmirrors", count)),
-        _ if options.has("repair") && session.read_disks()?.group(&group)?.vg.lv(&lv).is_some_and(Lv::is_pool) => {
+        let new = new.strip_prefix(&format!("{group}/")).unwrap_or(new);
+        convert::split(session, (&group, &lv), new, devices)?;
+    } else if options.has("repair") {
+        let is_pool = session.read_disks()?.group(&group)?.vg.lv(&lv).is_some_and(Lv::is_pool);
+        if is_pool {
             thin_repair::repair(session, &group, &lv, devices)?;
+        } else {
+            repair(session, &group, &lv, devices)?;
         }
-        _ if options.has("repair") => repair(session, &group, &lv, devices)?,
-        _ => {
-            for from in options.values("replace") {
-                let request = Request { group: &group, from, volume: Some(&lv), to: devices };
-                moving::run(session, request, PROGRESS_INTERVAL)?;
-            }
+    } else {
+        for from in options.values("replace") {
+            let request = Request { group: &group, from, volume: Some(&lv), to: devices };
+            moving::run(session, request, PROGRESS_INTERVAL)?;
         }
     }
     Ok(OK)

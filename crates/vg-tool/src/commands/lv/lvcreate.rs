@@ -2,7 +2,7 @@
 
 use crate::args::options::{Opt, opt};
 use crate::args::stop::{OK, Result};
-use crate::changes::lv::create::{Request, create};
+use crate::changes::lv::create::{Created, Request, create};
 use crate::changes::lv::{erase, stripes};
 use crate::changes::properties::{PROFILE_OPTIONS, volume};
 use crate::changes::session::Session;
@@ -53,7 +53,7 @@ const OPTIONS: &[Opt] = &[
 
 fn run(session: &Session) -> Result<u8> {
     for request in Request::parse(session)? {
-        let (volume, is_zeroed) = create(session, &request)?;
+        let Created { name: volume, is_zeroed } = create(session, &request)?;
         if request.kind.has_old_data() && !request.stripes.is_virtual() && !is_zeroed {
             session.say.warning(format_args!("Logical volume {}/{volume} not zeroed.", request.vg));
         }

@@ -39,7 +39,8 @@ fn run(session: &Session) -> Result<u8> {
         let lv = vg.lv(&old).ok_or_else(absent)?;
         mappable(&vg, lv)?;
         let renamed = rename_volume(Vg::clone(&vg), &old, &new)?;
-        Ok((Change::Reactivate(renamed, in_use::or_unused(session, opened, &[lv])?), ()))
+        let to_reactivate = in_use::check_renamable(session, opened, &[lv])?;
+        Ok((Change::Reactivate(renamed, to_reactivate), ()))
     })?;
     session.say.result(format_args!("Renamed \"{old}\" to \"{new}\" in volume group \"{group}\""));
     Ok(OK)

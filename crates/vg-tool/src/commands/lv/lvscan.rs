@@ -28,8 +28,9 @@ fn run(session: &Session) -> Result<u8> {
 }
 
 fn line(page: &mut Page, row: &Row<'_>) {
-    let (Some(view), Some(lv)) = (row.view, row.lv) else { return };
-    let is_usable = row.info().flatten().is_some() && row.usage() != Some(nines_sys::dm::Usage::Invalid);
+    let Some(view) = row.view else { return };
+    let Some(lv) = row.lv else { return };
+    let is_usable = row.active_device().is_some() && row.usage() != Some(nines_sys::dm::Usage::Invalid);
     let state = if is_usable { "ACTIVE" } else { "inactive" };
     let role = match view.roles.role(lv) {
         Role::Origin => "Original",

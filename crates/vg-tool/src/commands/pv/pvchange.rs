@@ -49,7 +49,9 @@ fn run(session: &Session) -> Result<u8> {
     let ignored = options.yes_no("metadataignore")?;
     let retag = values::retag(options)?;
     let needs_group = allocatable.is_some() || !retag.is_empty();
-    if options.args.is_empty() != options.has("all") || !(needs_group || ignored.is_some() || options.has("uuid")) {
+    let has_either_devices_or_all = options.args.is_empty() == options.has("all");
+    let has_change = needs_group || ignored.is_some() || options.has("uuid");
+    if !has_either_devices_or_all || !has_change {
         return Err(no_such_syntax("pvchange"));
     }
     if let Some(tag) = retag.add.iter().chain(&retag.remove).find(|tag| is_stamp(tag)) {
@@ -64,6 +66,7 @@ fn run(session: &Session) -> Result<u8> {
         let members = (0..world.pvs.len()).filter(|pv| world.group_of(*pv).is_some());
         paths.extend(members.map(|pv| world.pvs[pv].device.name()));
     }
+    // Returns the change of the group, and whether the physical volume counts as changed.
     let change_member = |opened: &mut Opened, path: &str| {
         let Some(mut vg) = edit(opened, path, allocatable, &retag)? else { return Ok((Change::Nothing, false)) };
         if let Some(ignored) = ignored {

@@ -76,7 +76,7 @@ fn run(session: &Session) -> Result<u8> {
     }
     let _lock = session.lock_global()?;
     let world = World::scan(&session.conf, &session.filter);
-    session.warn(&world, |_| false);
+    session.warn_of_disks(&world);
     let own = dev::find(&world.devices, &options.args[0]).ok();
     if let Some(found) = world.pvs.iter().find(|found| Some(found.label.id) == id && Some(&found.device) != own) {
         return Err(Stop::failed(format_args!(

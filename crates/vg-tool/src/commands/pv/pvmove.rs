@@ -39,9 +39,10 @@ pub const COMMAND: Command = Command {
 
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
-    let seconds = |text: &str| text.parse().map(Duration::from_secs).map_err(|_| bad_value("interval", text));
-    let interval =
-        options.value("interval").map(seconds).transpose()?.unwrap_or(crate::changes::moving::PROGRESS_INTERVAL);
+    let interval = match options.value("interval") {
+        Some(text) => text.parse().map(Duration::from_secs).map_err(|_| bad_value("interval", text))?,
+        None => crate::changes::moving::PROGRESS_INTERVAL,
+    };
     if options.has("name") && (options.has("abort") || options.args.is_empty()) {
         return Err(no_such_syntax("pvmove"));
     }
@@ -58,7 +59,8 @@ fn run(session: &Session) -> Result<u8> {
             Ok(true)
         })));
     };
-    let group = target::group_of(session, ranges::split(from).0)?;
+    let (device, _) = ranges::split(from);
+    let group = target::group_of(session, device)?;
     if options.has("abort") {
         no_more(to)?;
         return abort(session, &group, Some(from)).map(|()| OK);

@@ -32,7 +32,7 @@ fn run(session: &Session) -> Result<u8> {
     }
     let _lock = session.lock_global()?;
     let world = World::scan(&session.conf, &session.filter);
-    session.warn(&world, |_| false);
+    session.warn_of_disks(&world);
     Ok(exit_code(each(&options.args, |path| remove(session, &world, path).map(|()| true))))
 }
 
@@ -59,7 +59,7 @@ fn remove(session: &Session, world: &World, path: &str) -> Result<()> {
         _ => {
             session.say.warning(owner.claim(&name));
             warn_of_volumes(session, world, device)?;
-            if !owner.overruled(session, "WIPE LABELS from", &name) {
+            if !owner.confirm_override(session, "WIPE LABELS from", &name) {
                 return Err(Stop::failed(not_removed));
             }
         }

@@ -85,7 +85,8 @@ fn resize(session: &Session, path: &str, wanted: Option<u64>) -> Result<()> {
 }
 
 fn member<'a>(opened: &'a Opened, path: &str) -> Result<&'a Found> {
-    Ok(&opened.world.pvs[opened.present(path)?.1])
+    let (_, found) = opened.present(path)?;
+    Ok(&opened.world.pvs[found])
 }
 
 /// The new size of the physical volume, in bytes.

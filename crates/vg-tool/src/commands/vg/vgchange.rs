@@ -60,16 +60,19 @@ fn run(session: &Session) -> Result<u8> {
     let is_change = clustered.is_some() || !retag.is_empty() || !properties.is_empty() || options.has("uuid");
     let polls = options.yes_no("poll")?;
     let monitors = options.yes_no("monitor")?;
-    let is_early = options.has("sysinit") || options.has("ignorelockingfailure");
+    // As in LVM2, only certain combinations of options are allowed.
+    let is_for_boot = options.has("sysinit") || options.has("ignorelockingfailure");
     let is_allowed = match options.value("activate") {
         Some(how) if is_change => {
             return Err(Stop::usage(format_args!("Command does not accept option: --activate {how}.")));
         }
         Some(_) => !options.has("refresh") && (wanted.is_some() || ![polls, monitors].contains(&Some(true))),
         None if is_change => {
-            !options.has("refresh") && polls.is_none() && (!is_early || (properties.is_empty() && !options.has("uuid")))
+            !options.has("refresh")
+                && polls.is_none()
+                && (!is_for_boot || (properties.is_empty() && !options.has("uuid")))
         }
-        None => options.has("refresh") || polls.or(monitors).is_some(),
+        None => options.has("refresh") || polls.is_some() || monitors.is_some(),
     };
     if !is_allowed || (options.has("sysinit") && polls == Some(true)) || (clustered.is_some() && options.has("uuid")) {
         return Err(no_such_syntax("vgchange"));
@@ -103,7 +106,7 @@ fn poll(session: &Session, name: &str) -> Result<()> {
     let opened = open()?;
     let vg = opened.vg();
     let unwritable = opened.group().unwritable.clone();
-    // The hosts that may change the group go on with its rebuilds.
+    // Only a host that may change the group continues its rebuilds.
     let rebuilds = vg.is_clustered() && Reached::of(&opened.world, &vg).lost_vote()?.is_none();
     drop(opened);
     let has_reserve = rebuilds && vg.lvs.iter().any(|lv| lvm2_edit::is_reserve(&lv));
@@ -117,6 +120,7 @@ fn poll(session: &Session, name: &str) -> Result<()> {
         Ok(())
     };
     let moved = moving::work(session, &vg, &|_| true, &mut |_| ());
+    // Every job has been tried. Report one failure, if there was any.
     moved.map(drop).and(filled).and(erased).and(freed).and(tidied)
 }
 
@@ -175,7 +179,7 @@ fn recluster(session: &Session, opened: &mut Opened, vg: Vg, on: bool) -> Result
     moving::check_none(&vg)?;
     // The volumes must be inactive. Otherwise they would lack a lock in a group that becomes clustered, or keep
     // their lock for ever in a group that becomes local.
-    in_use::everywhere(session, opened.cluster.as_mut(), &vg, &vg.lvs.iter().collect::<Vec<_>>())?;
+    in_use::check_inactive(session, opened.cluster.as_mut(), &vg, &vg.lvs.iter().collect::<Vec<_>>())?;
     Ok(set_clustered(vg, on, session.conf.system_id()))
 }
 
@@ -188,7 +192,7 @@ fn confirm_owner(session: &Session, vg: &Vg, id: &str) -> Result<()> {
         session.say.warning("Removing the system ID allows unsafe access from other hosts.");
         format!("Remove system ID {} from volume group {name}?", vg.system_id.as_deref().unwrap_or_default())
     } else {
-        in_use::everywhere(session, None, vg, &vg.lvs.iter().collect::<Vec<_>>())?;
+        in_use::check_inactive(session, None, vg, &vg.lvs.iter().collect::<Vec<_>>())?;
         session.say.warning(format_args!("Volume group {name} might become inaccessible from this machine."));
         format!("Set foreign system ID {id} on volume group {name}?")
     };

@@ -33,7 +33,7 @@ fn run(session: &Session) -> Result<u8> {
     if only_active && !options.args.is_empty() {
         return Err(wrong_usage("vgdisplay", "Option -A is not allowed with volume group names"));
     }
-    let is_wanted = |row: &&Row<'_>| !only_active || row.lvs(false).any(|lv| lv.info().flatten().is_some());
+    let is_wanted = |row: &&Row<'_>| !only_active || row.lvs(false).any(|lv| lv.active_device().is_some());
     show(session, Scope::Vg, |page, rows| {
         for row in rows.iter().filter(is_wanted) {
             if options.has("colon") {

@@ -31,7 +31,7 @@ fn run(session: &Session) -> Result<u8> {
             let lvs: Vec<_> = vg.lvs.iter().collect();
             missing::check_whole(opened.group())?;
             moving::check_none(&vg)?;
-            in_use::everywhere(session, opened.cluster.as_mut(), &vg, &lvs)?;
+            in_use::check_inactive(session, opened.cluster.as_mut(), &vg, &lvs)?;
             if let Some(cluster) = &mut opened.cluster {
                 cluster.check_unsaved(&vg, &lvs)?;
             }

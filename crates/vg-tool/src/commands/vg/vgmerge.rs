@@ -18,9 +18,10 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(session: &Session) -> Result<u8> {
-    let Some((to, others)) = session.options.args.split_first().filter(|(_, others)| !others.is_empty()) else {
+    let [to, others @ ..] = session.options.args.as_slice() else { return Err(no_such_syntax("vgmerge")) };
+    if others.is_empty() {
         return Err(no_such_syntax("vgmerge"));
-    };
+    }
     let to = target::group(session, to)?;
     let _global = session.lock_global()?;
     Ok(exit_code(each(others, |name| {

@@ -134,9 +134,10 @@ fn remove_missing(session: &Session, name: &str) -> Result<u8> {
             return Err(Stop::failed(format_args!("There are still partial LVs in VG {name}."))
                 .then("To remove them unconditionally use: vgreduce --removemissing --force."));
         }
-        let mut vg = missing
-            .into_iter()
-            .try_fold(remove_volumes(Vg::clone(&old), &[&partial[..], &former].concat())?, remove_pv)?;
+        let mut vg = remove_volumes(Vg::clone(&old), &[&partial[..], &former].concat())?;
+        for id in missing {
+            vg = remove_pv(vg, id)?;
+        }
         // Skip a sequence number. A host may have committed the next number only to a missing disk, and then died. If
         // that disk comes back, its metadata must count as older.
         vg.seqno = vg.seqno.saturating_add(1);

@@ -32,7 +32,7 @@ fn run(session: &Session) -> Result<u8> {
     let given = target::group(session, old)?;
     let new = target::new_group(session, new)?;
     // While the global lock is held, no group is created, removed or renamed.
-    let _global = session.lock_global()?;
+    let _global_lock = session.lock_global()?;
     let world = World::scan(&session.conf, &session.filter);
     let (old, id) = find(session, &world, &given)?;
     if old == new {
@@ -47,7 +47,8 @@ fn run(session: &Session) -> Result<u8> {
     }
     // Lock the new name too: other commands see it after the first disk is written, and must wait for the rest.
     let new_lock = format!("V_{new}");
-    let _file = session.file_lock(&new_lock, Kind::Exclusive)?;
+    let _new_name_lock = session.file_lock(&new_lock, Kind::Exclusive)?;
+    // Find the group by its id too, because two groups may have the old name.
     let opened = Opened::lock_and_choose(session, &old, Purpose::Change, |world| {
         let gone = || Stop::failed(format_args!("Volume group \"{given}\" not found"));
         world.groups.iter().position(|group| group.vg.id == id && group.vg.name == old).ok_or_else(gone)
@@ -59,8 +60,11 @@ fn run(session: &Session) -> Result<u8> {
             cluster.lock(&new_lock, Mode::Pw, session.command)?;
         }
         let vg = opened.vg();
-        let active = in_use::or_unused(session, opened, &vg.lvs.iter().collect::<Vec<_>>())?;
-        Ok((Change::Reactivate(rename_group(Vg::clone(&vg), &new)?, active), ()))
+        let volumes: Vec<_> = vg.lvs.iter().collect();
+        // The devices of active volumes have the group's name, so the transaction makes them again.
+        let to_reactivate = in_use::check_renamable(session, opened, &volumes)?;
+        let renamed = rename_group(Vg::clone(&vg), &new)?;
+        Ok((Change::Reactivate(renamed, to_reactivate), ()))
     })?;
     session.say.result(format_args!("Volume group \"{given}\" successfully renamed to \"{new}\""));
     Ok(OK)
@@ -68,17 +72,15 @@ fn run(session: &Session) -> Result<u8> {
 
 /// The name and the id of the group that has `given` as its name, or else as its id.
 fn find(session: &Session, world: &World, given: &str) -> Result<(String, Id)> {
-    let by_id = given.parse::<Id>().ok().and_then(|id| world.groups.iter().find(|group| group.vg.id == id));
-    let vg = match (world.group(given), by_id) {
-        (Ok(group), _) => &group.vg,
-        (Err(_), Some(group)) => {
-            session.say.result(format_args!("Processing VG {} because of matching UUID {given}", group.vg.name));
-            &group.vg
-        }
-        (Err(stop), None) => {
-            session.warn(world, |_| false);
-            return Err(stop);
-        }
+    let not_found = match world.group(given) {
+        Ok(group) => return Ok((group.vg.name.clone(), group.vg.id)),
+        Err(stop) => stop,
     };
-    Ok((vg.name.clone(), vg.id))
+    let by_id = given.parse::<Id>().ok().and_then(|id| world.groups.iter().find(|group| group.vg.id == id));
+    let Some(group) = by_id else {
+        session.warn_of_disks(world);
+        return Err(not_found);
+    };
+    session.say.result(format_args!("Processing VG {} because of matching UUID {given}", group.vg.name));
+    Ok((group.vg.name.clone(), group.vg.id))
 }

@@ -7,6 +7,7 @@ use super::{Device, line};
 use crate::args::conf::{self, Conf};
 use crate::args::stop::Result;
 
+/// The text of the devices file.
 #[derive(Debug)]
 pub struct DevicesFile(String);
 
@@ -16,7 +17,9 @@ impl DevicesFile {
     /// # Errors
     /// The file cannot be read.
     pub fn load(conf: &Conf) -> Result<Option<Self>> {
-        Ok(conf.devices_file().map(|path| conf::read(&path)).transpose()?.flatten().map(Self))
+        let Some(path) = conf.devices_file() else { return Ok(None) };
+        let text = conf::read(&path)?;
+        Ok(text.map(Self))
     }
 
     /// Whether the file lists a device. `id` is the id in the device's label.
@@ -25,6 +28,7 @@ impl DevicesFile {
     }
 }
 
+/// Whether an entry of the file identifies this device. Most id types are compared with a file in sysfs.
 fn names(entry: Entry<'_>, device: &Device, id: Option<Id>) -> bool {
     let files: &[&str] = match entry.id_type {
         Some("sys_wwid") => &["device/wwid", "wwid"],

@@ -1,11 +1,14 @@
-//! The disks that this host exports to the cluster. Only these logical volumes are searched for a group, so the groups
-//! that guests keep on their disks are never seen.
+//! Reads which disks this host exports to the cluster.
+//!
+//! A scan normally skips logical volumes, so that it never sees the groups that guests keep on their disks. But a
+//! logical volume that this host exports is a disk of the cluster, and has to be scanned.
 
 use std::path::{Path, PathBuf};
 
 const TABLE: &str = "/etc/cluster/exports";
 
-/// A table that cannot be read names no disk: its exporter says why.
+/// The paths of the exported disks. Empty if the table cannot be read; the program that exports them reports that
+/// error.
 pub fn paths() -> Vec<PathBuf> {
     paths_in(&cluster_conf::file::read(Path::new(TABLE)).unwrap_or_default())
 }

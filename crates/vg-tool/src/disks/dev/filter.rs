@@ -87,6 +87,7 @@ impl Filter {
 }
 
 impl Patterns {
+    /// Whether the first pattern that matches `name` accepts it. `None`: no pattern matches.
     fn verdict(&self, name: &str) -> Option<bool> {
         self.0.iter().find(|pattern| pattern.regex.is_match(name)).map(|pattern| pattern.accepts)
     }

@@ -17,7 +17,8 @@ use crate::args::stop::{Result, Stop};
 
 /// The default of `devices/pv_min_size`, in KiB. Smaller devices are never looked at.
 const MIN_SIZE: u64 = 2048;
-/// How long an exported disk may be suspended. The command that would resume it scans too, so this has to end.
+/// How long a scan waits for an exported disk that is suspended. The wait needs a limit, because the command that
+/// would resume the disk has to scan first.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 const RESUME_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How deep below /dev links to devices are looked for.
@@ -42,9 +43,11 @@ pub fn candidates(conf: &Conf, filter: &Filter) -> Vec<Device> {
     let wanted = usable.filter_map(|mut device| {
         let name = device.name();
         let own = (device.major, device.minor);
+        // Listing all names in /dev is slow, so it is done only if the kernel's name does not settle the matter.
         if !filter.surely_accepts(&name) || numbers(&device.path) != Some(own) {
-            let mut names: Vec<&str> =
-                links.get_or_init(|| aliases(&dev_dir)).get(&own)?.iter().map(String::as_str).collect();
+            let all_names = links.get_or_init(|| aliases(&dev_dir));
+            let mut names: Vec<&str> = all_names.get(&own)?.iter().map(String::as_str).collect();
+            // The kernel's name comes first, and then the shortest.
             names.sort_by_key(|other| (*other != name, other.len(), *other));
             if !filter.accepts(&names) {
                 return None;
@@ -56,11 +59,9 @@ pub fn candidates(conf: &Conf, filter: &Filter) -> Vec<Device> {
             return None;
         }
         device.size = number(&device.sysfs.join("size")).filter(|size| *size > 0)?;
-        device.part_of = if device.size / 2 < min_size {
-            Some(Whole::TooSmall)
-        } else {
-            member::known(conf, &wwids, &volumes, &device)
-        };
+        let size_in_kib = device.size / 2;
+        device.part_of =
+            if size_in_kib < min_size { Some(Whole::TooSmall) } else { member::known(conf, &wwids, &volumes, &device) };
         Some(device)
     });
     let mut found: Vec<Device> = wanted.collect();
@@ -112,6 +113,7 @@ fn listed(dev_dir: &Path, is_left_out: impl Fn((u32, u32)) -> bool) -> Vec<Devic
 /// The folders of `devices/scan`, each with its device names. LVM2 sees only devices that have a name in these folders.
 struct Scanned(Vec<(PathBuf, OnceCell<Names>)>);
 
+/// The paths of each block device, by its major and minor number.
 type Names = HashMap<(u32, u32), Vec<String>>;
 
 impl Scanned {
@@ -188,7 +190,10 @@ fn aliases(dev_dir: &Path) -> Names {
 /// There is no such device, or it may not be a physical volume.
 pub fn find<'a>(candidates: &'a [Device], path: &str) -> Result<&'a Device> {
     let device = named(candidates, path)?;
-    device.part_of.map_or(Ok(device), |whole| Err(cannot_use(path, whole)))
+    match device.part_of {
+        Some(whole) => Err(cannot_use(path, whole)),
+        None => Ok(device),
+    }
 }
 
 /// As [`find`], but also returns a device that is a component of another, such as a member of an md array.

@@ -42,7 +42,8 @@ pub fn is_at_end(disk: &Disk, pv: Option<u64>) -> io::Result<bool> {
     let size = disk.size();
     let is_leftover = |place: u64| pv.is_some_and(|pv| place < pv && pv <= size);
     let places: Vec<_> = places_at_end(size).filter(|(place, _)| !is_leftover(*place)).collect();
-    let (Some((first, _)), Some((last, _))) = (places.first(), places.last()) else { return Ok(false) };
+    let Some((first, _)) = places.first() else { return Ok(false) };
+    let Some((last, _)) = places.last() else { return Ok(false) };
     let tail = disk.read(*first, last - first + MAGIC.len() as u64)?;
     Ok(places.iter().any(|(place, magic)| {
         let at = usize::try_from(place - first).unwrap_or(usize::MAX);
@@ -57,17 +58,18 @@ pub fn is_at_end(disk: &Disk, pv: Option<u64>) -> io::Result<bool> {
 /// The disk cannot be read.
 pub fn has_whole(disk: &Disk, behind: u64) -> io::Result<bool> {
     // A superblock of version 1.x records its own sector number. Check that number as well as the magic.
-    let says = |superblock: &[u8], place: u64| {
+    let is_version_1_at = |superblock: &[u8], place: u64| {
         superblock.starts_with(MAGIC) && superblock.get(144..152) == Some((place / 512).to_le_bytes().as_slice())
     };
     let start = disk.read(0, START)?;
-    if says(&start, 0) || start.get(4096..).is_some_and(|rest| says(rest, 4096)) {
+    if is_version_1_at(&start, 0) || start.get(4096..).is_some_and(|rest| is_version_1_at(rest, 4096)) {
         return Ok(true);
     }
     for (place, magic) in places_at_end(disk.size()).filter(|(place, _)| *place >= behind) {
         let superblock = disk.read(place, 512)?;
-        let is_old = place % 0x1_0000 == 0 && superblock.get(4..8) == Some(&[0; 4]) && superblock.starts_with(magic);
-        if says(&superblock, place) || is_old {
+        let is_version_0_90 =
+            place % 0x1_0000 == 0 && superblock.get(4..8) == Some(&[0; 4]) && superblock.starts_with(magic);
+        if is_version_1_at(&superblock, place) || is_version_0_90 {
             return Ok(true);
         }
     }

@@ -11,7 +11,7 @@ use super::{Device, Disk, line, md, names};
 use crate::args::conf::Conf;
 use crate::args::stop::{Context, Result, Stop};
 
-/// The kind of device that a disk is a component of.
+/// Why a disk may not be used: the kind of device that it is a component of, or a setting that excludes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Whole {
     Md,
@@ -57,6 +57,7 @@ impl Checks {
     }
 }
 
+/// The sysfs folder of the disk that a partition lies on. `None`: the device is no partition.
 fn whole_disk(sysfs: &Path) -> Option<&Path> {
     if sysfs.join("partition").exists() { sysfs.parent() } else { None }
 }
@@ -81,7 +82,7 @@ pub(super) fn known(conf: &Conf, wwids: &[String], volumes: &Volumes, device: &D
     if conf.text("devices", "external_device_info_source") != Some("udev") {
         return None;
     }
-    told_by_udev(conf, Path::new("/run/udev/data"), device)
+    kind_from_udev(conf, Path::new("/run/udev/data"), device)
 }
 
 /// The disks that multipath uses, from `/etc/multipath/wwids`, which has a line `/WWID/` for each.
@@ -113,7 +114,7 @@ fn is_listed(wwids: &[String], disk: &Path) -> bool {
     })
 }
 
-fn told_by_udev(conf: &Conf, data: &Path, device: &Device) -> Option<Whole> {
+fn kind_from_udev(conf: &Conf, data: &Path, device: &Device) -> Option<Whole> {
     let text = fs::read_to_string(data.join(format!("b{}:{}", device.major, device.minor))).ok()?;
     let value = |key: &str| text.lines().find_map(|line| line.strip_prefix("E:")?.strip_prefix(key)?.strip_prefix('='));
     if value("DM_MULTIPATH_DEVICE_PATH") == Some("1") && conf.flag("devices", "multipath_component_detection", true) {
@@ -208,7 +209,7 @@ mod tests {
         };
         let told = |text: &str, conf: &str| {
             fs::write(data.path().join("b8:1"), text).unwrap();
-            told_by_udev(&Conf::from_text(conf), data.path(), &device)
+            kind_from_udev(&Conf::from_text(conf), data.path(), &device)
         };
         assert_eq!(told("E:ID_FS_TYPE=linux_raid_member\n", ""), Some(Whole::Md));
         assert_eq!(told("E:ID_FS_TYPE=linux_raid_member\n", "devices/md_component_detection=0"), None);

@@ -43,7 +43,10 @@ impl Device {
     /// The device's name in the notes of [`replica::mapped`].
     #[must_use]
     pub fn noted_name(&self) -> Option<String> {
-        self.remote.as_ref().map(transport::Disk::noted_name).or_else(|| Some(self.sysfs.file_name()?.to_str()?.into()))
+        match &self.remote {
+            Some(disk) => Some(disk.noted_name()),
+            None => Some(self.sysfs.file_name()?.to_str()?.into()),
+        }
     }
 
     /// LVM2 scans devices in the order of their numbers, with the lowest byte as the most significant one.
@@ -54,7 +57,7 @@ impl Device {
 
     /// Whether this is a remote disk that the driver has removed since the scan. Another disk may have its numbers now.
     #[must_use]
-    pub fn has_lost_its_numbers(&self) -> bool {
+    pub fn was_removed_since_scan(&self) -> bool {
         let has_numbers = || line(&self.sysfs.join("dev")) == Some(format!("{}:{}", self.major, self.minor));
         self.remote.is_some() && !(has_numbers() && transport::Disk::of(&self.sysfs) == self.remote)
     }
@@ -78,6 +81,7 @@ impl Device {
     }
 }
 
+/// The text of a one-line file, as in sysfs. `None`: it cannot be read.
 fn line(path: &Path) -> Option<String> {
     fs::read_to_string(path).ok().map(|text| text.trim().to_owned())
 }

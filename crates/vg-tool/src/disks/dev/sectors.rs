@@ -15,8 +15,10 @@ use crate::disks::groups::World;
 /// A device has another sector size, or sectors that are larger than an extent.
 pub fn check<'a>(conf: &Conf, world: &World, vg: &Vg, new: impl Iterator<Item = &'a Device>) -> Result<()> {
     let size = |device: &Device| blk::queue(&device.sysfs, "logical_block_size")?.parse::<u64>().ok();
+    // The sector size that all must have: that of the group's first disk, or else that of the first new device.
     let mut first = world.devices_of(vg).into_iter().flatten().find_map(|pv| size(&world.pvs[pv].device));
-    for (device, own) in new.filter_map(|device| Some((device, size(device)?))) {
+    for device in new {
+        let Some(own) = size(device) else { continue };
         let first = *first.get_or_insert(own);
         if first != own && !conf.flag("devices", "allow_mixed_block_sizes", false) {
             return Err(Stop::failed(format_args!(

@@ -1,12 +1,15 @@
-//! The block devices that belong to logical volumes. Each clustered raid1 has ten. One call lists them all, while sysfs takes
-//! several calls for each, so that every command would pay for every guest of the host.
+//! Lists the block devices that belong to logical volumes, so that a scan for disks can skip them quickly.
+//!
+//! A host has many such devices: ten for each clustered raid1. One device-mapper call lists them all. Recognising them
+//! through sysfs takes several calls for each, which would make every command slower with every guest on the host.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use nines_sys::dm::Control;
 
-/// The major number for each minor one. A device that is missing here is still recognised through sysfs.
+/// The devices of logical volumes, as a map from the minor number to the major number. A device that is missing here
+/// is still recognised through sysfs.
 #[derive(Debug, Default)]
 pub struct Volumes(BTreeMap<u32, u32>);
 

@@ -18,9 +18,11 @@ fn read_ahead(lv: &Lv) -> Option<i64> {
     lv.read_ahead.map(|sectors| sectors.max(0))
 }
 
+/// Prints the usual paragraph about a volume, with one property a line.
 pub fn full(page: &mut Page, row: &Row<'_>) {
-    let (Some(view), Some(lv)) = (row.view, row.lv) else { return };
-    let info = row.info().flatten();
+    let Some(view) = row.view else { return };
+    let Some(lv) = row.lv else { return };
+    let info = row.active_device();
     page.line("--- Logical volume ---");
     let path = row.text("lv_path");
     if !path.is_empty() {
@@ -71,6 +73,7 @@ fn relatives(page: &mut Page, row: &Row<'_>, lv: &Lv) {
         Some(Usage::Snapshot { .. }) => "active",
         _ => "INACTIVE",
     };
+    // A hidden volume, the "tie", connects each copy-on-write snapshot with its origin.
     let ties = row.users().iter().filter(|user| user.key == "origin");
     let snapshots: Vec<_> =
         ties.filter_map(|tie| row.with_lv(tie.lv).named_by(&["cow_store", "merging_store"])).collect();
@@ -80,7 +83,9 @@ fn relatives(page: &mut Page, row: &Row<'_>, lv: &Lv) {
     for snapshot in snapshots {
         property(page, "", format_args!("{} [{}]", snapshot.name, state(snapshot)));
     }
-    if let Some((store, origin)) = row.lv.zip(row.tie().and(row.origin())) {
+    if let Some(store) = row.lv
+        && let Some(origin) = row.cow_origin()
+    {
         property(page, "LV snapshot status", format_args!("{} destination for {}", state(store), origin.name));
     }
     let keys: &[_] = match lv.kind() {
@@ -98,7 +103,8 @@ fn sizes(page: &mut Page, row: &Row<'_>, vg: &Vg, lv: &Lv) {
         "" => {}
         share => property(page, name, format_args!("{share}%")),
     };
-    let shown = row.tie().and(row.origin()).unwrap_or(lv);
+    // A snapshot is shown with the size of its origin.
+    let shown = row.cow_origin().unwrap_or(lv);
     property(page, "LV Size", row.report.style.shown.long(vg.sectors(shown)));
     if lv.is_pool() {
         percent(page, "Allocated pool data", "data_percent");
@@ -117,9 +123,11 @@ fn sizes(page: &mut Page, row: &Row<'_>, vg: &Vg, lv: &Lv) {
     }
 }
 
+/// Prints the line for `--colon`, with LVM2's fields.
 pub fn colons(page: &mut Page, row: &Row<'_>) {
-    let (Some(vg), Some(lv)) = (row.vg(), row.lv) else { return };
-    let info = row.info().flatten();
+    let Some(vg) = row.vg() else { return };
+    let Some(lv) = row.lv else { return };
+    let info = row.active_device();
     let path = format!("{}/{}/{}", row.report.dev_dir, vg.name, lv.name);
     let access = if lv.is_writeable() { 3 } else { 1 };
     let state = format!("{}:-1:{}", u8::from(info.is_some()), info.map_or(0, |info| info.open_count));

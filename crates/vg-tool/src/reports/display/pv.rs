@@ -40,6 +40,7 @@ pub fn remark(page: &mut Page, row: &Row<'_>) {
     }
 }
 
+/// Prints the usual paragraph about a physical volume, with one property a line.
 pub fn full(page: &mut Page, row: &Row<'_>) {
     let (all, free, used) = extents(row);
     page.line(if row.vg().is_some() { "--- Physical volume ---" } else { "--- NEW Physical volume ---" });
@@ -77,6 +78,7 @@ pub fn brief(page: &mut Page, row: &Row<'_>) {
     page.gap();
 }
 
+/// Prints the line for `--colon`, with LVM2's fields.
 pub fn colons(page: &mut Page, row: &Row<'_>) {
     let (all, free, used) = extents(row);
     let bit = |is_set: bool, bit: u32| if is_set { bit } else { 0 };

@@ -9,7 +9,7 @@ const STATUS: [(&str, u32); 5] =
 
 /// The number of volumes that are in use on this host.
 fn open_count(row: &Row<'_>) -> usize {
-    row.lvs(false).filter(|lv| lv.info().flatten().is_some_and(|info| info.open_count > 0)).count()
+    row.lvs(false).filter(|lv| lv.active_device().is_some_and(|info| info.open_count > 0)).count()
 }
 
 fn present_pvs(row: &Row<'_>) -> u64 {
@@ -24,6 +24,7 @@ fn used_size(row: &Row<'_>) -> String {
     row.report.style.shown.long(row.number("vg_size").saturating_sub(row.number("vg_free")))
 }
 
+/// Prints the usual paragraph about a group, with one property a line.
 pub fn full(page: &mut Page, row: &Row<'_>) {
     let Some(vg) = row.vg() else { return };
     page.line("--- Volume group ---");
@@ -74,6 +75,7 @@ pub fn short(page: &mut Page, row: &Row<'_>) {
     page.line(format_args!("\"{name}\" {size:9} [{used:9} used / {free} free]"));
 }
 
+/// Prints the line for `--colon`, with LVM2's fields.
 pub fn colons(page: &mut Page, row: &Row<'_>) {
     let Some(vg) = row.vg() else { return };
     let access = if vg.is_writeable() { "r/w" } else { "r" };

@@ -1,7 +1,8 @@
-//! The fields that LVM2 lacks: those from the cluster's records, and what cluster-setup asks before it takes a group over.
+//! The report fields that LVM2 lacks. Some show the cluster's records of mirror copies and disks. The others say why
+//! this host could not activate a volume, which cluster-setup asks before it takes a group over.
 
 use super::Kind::{Flag, Number, Text};
-use super::{Field, field, flag, number, or, text};
+use super::{Field, field, flag, number, or_undefined, text};
 use crate::devices::{limits, unmappable};
 
 #[rustfmt::skip]
@@ -16,11 +17,11 @@ pub const OBSTACLES: &[Field] = &[
 
 #[rustfmt::skip]
 pub const COPY: &[Field] = &[
-    field("copy_state", "Copy", Text, "current (in sync) or old (stale)", |row| text(row.copy()?.1.state.word())),
+    field("copy_state", "Copy", Text, "current (in sync) or old (stale)", |row| text(row.copy_record()?.state.word())),
     field("copy_since", "CopySince", Text, "since when it has that state",
-        |row| text(nines_proto::ctl::utc(row.copy()?.1.since))),
+        |row| text(nines_proto::ctl::utc(row.copy_record()?.since))),
     field("copy_filled", "Filled%", Number, "progress of its resync, in percent",
-        |row| or("", || number(row.copy()?.1.percent()?))),
+        |row| or_undefined("", || number(row.copy_record()?.percent()?))),
 ];
 
 pub const DISK: &[Field] =

@@ -1,18 +1,20 @@
-//! The fields of volumes that come from device-mapper.
+//! The report fields of volumes that come from device-mapper. The parent module explains the entries of the table.
 
 use std::path::Path;
 
 use nines_sys::dm::{Info, Usage};
 
 use super::Kind::{Flag, Number, Percent, Size, Text};
-use super::{Field, field, flag, number, or, size, text};
+use super::{Field, field, flag, number, or_undefined, size, text};
 use crate::devices::{TPOOL, dm_uuid};
 use crate::reports::{Cell, Row, attr, legs, moves, usage};
 
 #[rustfmt::skip]
 pub const FIELDS: &[Field] = &[
-    field("lv_kernel_major", "KMaj", Number, "major number, or -1", |row| or("-1", || number(row.working()?.major))),
-    field("lv_kernel_minor", "KMin", Number, "minor number, or -1", |row| or("-1", || number(row.working()?.minor))),
+    field("lv_kernel_major", "KMaj", Number, "major number, or -1",
+        |row| or_undefined("-1", || number(row.working()?.major))),
+    field("lv_kernel_minor", "KMin", Number, "minor number, or -1",
+        |row| or_undefined("-1", || number(row.working()?.minor))),
     field("lv_kernel_read_ahead", "KRahead", Size, "read-ahead in use, or -1", read_ahead),
     field("lv_permissions", "LPerms  ", Text, "writeable, read-only, read-only-override", permissions),
     field("lv_suspended", "Suspended ", Flag(&["suspended"]), "its requests wait", |row| state(row, |it| it.suspended)),
@@ -29,7 +31,7 @@ pub const FIELDS: &[Field] = &[
     field("lv_health_status", "Health         ", Text, "what is wrong, such as partial", |row| text(attr::health(row)?.1)),
     field("kernel_discards", "KDiscards", Text, "what a pool does with discards now", discards),
     field("lv_check_needed", "CheckNeeded    ", Flag(&["check needed", "needed"]), "a pool's metadata is damaged",
-        |row| or("unknown", || flag(pool_status(row)?.contains("needs_check")))),
+        |row| or_undefined("unknown", || flag(pool_status(row)?.contains("needs_check")))),
     field("lv_merge_failed", "MergeFailed    ", Flag(&["merge failed", "failed"]), "a snapshot's merge has failed",
         |row| snapshot_is(row, Usage::MergeFailed)),
     field("lv_snapshot_invalid", "SnapInvalid    ", Flag(&["snapshot invalid", "invalid"]), "a snapshot has lost its data",
@@ -40,7 +42,7 @@ pub const FIELDS: &[Field] = &[
 impl Row<'_> {
     /// The read-ahead of the volume's device, in sectors.
     pub fn kernel_read_ahead(&self) -> Option<u64> {
-        let info = self.info()??;
+        let info = self.active_device()?;
         let sysfs = Path::new("/sys/dev/block").join(format!("{}:{}", info.major, info.minor));
         nines_sys::blk::queue(&sysfs, "read_ahead_kb")?.parse::<u64>().ok()?.checked_mul(2)
     }
@@ -52,7 +54,8 @@ impl Row<'_> {
 
     /// The device whose numbers lvs reports for an active volume. lvdisplay shows the volume's own device.
     fn working(&self) -> Option<Info> {
-        self.info()?.map(|own| self.pool_target().unwrap_or(own))
+        let own = self.active_device()?;
+        Some(self.pool_target().unwrap_or(own))
     }
 
     fn pool_target(&self) -> Option<Info> {
@@ -61,17 +64,20 @@ impl Row<'_> {
 }
 
 fn state<'a>(row: &Row<'_>, is_set: impl Fn(&Info) -> bool) -> Option<Cell<'a>> {
-    or("unknown", || flag(is_set(&row.info()??)))
+    or_undefined("unknown", || flag(is_set(&row.active_device()?)))
 }
 
 /// LVM2 does not ask for the read-ahead of a pool that has a second device for its volumes, and prints 0.
 fn read_ahead<'a>(row: &Row<'a>) -> Option<Cell<'a>> {
-    or("-1", || size(if row.working()?.minor == row.info()??.minor { row.kernel_read_ahead()? } else { 0 }))
+    or_undefined("-1", || {
+        let is_own_device = row.working()?.minor == row.active_device()?.minor;
+        if is_own_device { size(row.kernel_read_ahead()?) } else { size(0) }
+    })
 }
 
 fn permissions<'a>(row: &Row<'a>) -> Option<Cell<'a>> {
     let lv = row.lv.filter(|lv| !lv.status.has("PVMOVE"))?;
-    text(match row.info().flatten() {
+    text(match row.active_device() {
         _ if !lv.is_writeable() => "read-only",
         None => "unknown",
         Some(info) if info.read_only && !lv.is_pool() => "read-only-override",
@@ -85,7 +91,7 @@ fn progress<'a>(row: &Row<'a>) -> Option<Cell<'a>> {
 
 fn snapshot_is<'a>(row: &Row<'_>, state: Usage) -> Option<Cell<'a>> {
     let usage = row.usage().filter(|it| matches!(it, Usage::Snapshot { .. } | Usage::Invalid | Usage::MergeFailed));
-    or("unknown", || flag(usage? == state))
+    or_undefined("unknown", || flag(usage? == state))
 }
 
 fn pool_uuid(row: &Row<'_>) -> Option<String> {

@@ -1,4 +1,4 @@
-//! The fields of volumes.
+//! The report fields of logical volumes, as `lvs -o` names them. The parent module explains the entries of the table.
 
 use lvm2_format::Lv;
 use lvm2_format::name::dm_name;
@@ -6,7 +6,7 @@ use lvm2_format::roles::Role;
 use nines_proto::ctl::Mode;
 
 use super::Kind::{Flag, List, Number, Size, Text, Time};
-use super::{Field, extents, field, flag, list, number, or, size, tags, text, uuid};
+use super::{Field, extents, field, flag, list, number, or_undefined, size, tags, text, uuid};
 use crate::reports::records::Holder;
 use crate::reports::{Cell, Row, moves};
 
@@ -48,30 +48,32 @@ pub const FIELDS: &[Field] = &[
     field("lv_active", "Active", Text, "active, if it is on this host",
         |row| text(is_active(row).map_or("unknown", |is_active| if is_active { "active" } else { "" }))),
     field("lv_active_locally", "ActLocal  ", Flag(&["active locally", "active", "locally"]), "active on this host",
-        |row| or("unknown", || flag(is_active(row)?))),
+        |row| or_undefined("unknown", || flag(is_active(row)?))),
     field("lv_active_remotely", "ActRemote ", Flag(&["active remotely", "active", "remotely"]),
         "another node has its lock",
-        |row| or("unknown", || flag(holders(row)?.iter().any(|holder| !holder.is_this_host)))),
+        |row| or_undefined("unknown", || flag(holders(row)?.iter().any(|holder| !holder.is_this_host)))),
     field("lv_active_exclusively", "ActExcl   ", Flag(&["active exclusively", "active", "exclusively"]),
         "one host has it for itself",
-        |row| or("unknown", || flag(holders(row)?.iter().any(|holder| holder.mode == Mode::Ex)))),
-    field("lv_major", "Maj", Number, "persistent major number, or -1", |row| or("-1", || number(row.lv?.major?))),
-    field("lv_minor", "Min", Number, "persistent minor number, or -1", |row| or("-1", || number(row.lv?.minor?))),
+        |row| or_undefined("unknown", || flag(holders(row)?.iter().any(|holder| holder.mode == Mode::Ex)))),
+    field("lv_major", "Maj", Number, "persistent major number, or -1",
+        |row| or_undefined("-1", || number(row.lv?.major?))),
+    field("lv_minor", "Min", Number, "persistent minor number, or -1",
+        |row| or_undefined("-1", || number(row.lv?.minor?))),
     field("lv_read_ahead", "Rahead", Size, "read-ahead, or auto",
-        |row| or("auto", || size(row.lv?.read_ahead?.try_into().unwrap_or(0)))),
+        |row| or_undefined("auto", || size(row.lv?.read_ahead?.try_into().unwrap_or(0)))),
     field("lv_size", "LSize", Size, "its size", |row| extents(row, row.lv?.extents())),
     field("lv_metadata_size", "MSize", Size, "size of a pool's metadata",
-        |row| or("", || metadata_size(row))),
+        |row| or_undefined("", || metadata_size(row))),
     field("seg_count", "#Seg", Number, "segments", |row| number(row.lv?.segments.len())),
     field("origin", "Origin", Text, "what it is a snapshot or cache of", |row| name(row, row.origin()?)),
     uuid("origin_uuid", "Origin UUID", "the id of that volume", |row| id(row.origin()?)),
-    field("origin_size", "OSize", Size, "size of a snapshot's origin", |row| or("", || origin_size(row))),
+    field("origin_size", "OSize", Size, "size of a snapshot's origin", |row| or_undefined("", || origin_size(row))),
     field("lv_ancestors", "Ancestors", List, "its origin, that one's origin, and so on", |row| list(row.ancestors())),
     field("lv_full_ancestors", "FAncestors", List, "the same as lv_ancestors", |row| list(row.ancestors())),
     field("lv_descendants", "Descendants", List, "its snapshots, theirs, and so on", |row| list(row.descendants())),
     field("lv_full_descendants", "FDescendants", List, "the same as lv_descendants", |row| list(row.descendants())),
     field("raid_mismatch_count", "Mismatches", Number, "differences found by the last scrub",
-        |row| or("", || number(row.raid()?.mismatches))),
+        |row| or_undefined("", || number(row.raid()?.mismatches))),
     field("raid_sync_action", "SyncAction", Text, "idle, resync, recover, check, repair", |row| text(row.raid()?.action.word())),
     field("raid_write_behind", "WBehind", Number, "writes that a slow leg may lag", |row| setting(row, "writebehind")),
     field("raid_min_recovery_rate", "MinSync", Number, "lowest speed of a resync, in KiB/s",
@@ -114,11 +116,14 @@ fn path<'a>(row: &Row<'a>) -> Option<Cell<'a>> {
 }
 
 fn setting<'a>(row: &Row<'_>, key: &str) -> Option<Cell<'a>> {
-    or("", || number(row.lv?.number(key)?))
+    or_undefined("", || number(row.lv?.number(key)?))
 }
 
 fn metadata_size<'a>(row: &Row<'_>) -> Option<Cell<'a>> {
-    row.lv?.number("metadata_len").map_or_else(|| extents(row, row.named_by(&["metadata"])?.extents()), size)
+    match row.lv?.number("metadata_len") {
+        Some(sectors) => size(sectors),
+        None => extents(row, row.named_by(&["metadata"])?.extents()),
+    }
 }
 
 fn origin_size<'a>(row: &Row<'_>) -> Option<Cell<'a>> {
@@ -139,7 +144,7 @@ fn is_active(row: &Row<'_>) -> Option<bool> {
     if row.report.switched_off {
         return None;
     }
-    Some(row.info().flatten().is_some())
+    Some(row.active_device().is_some())
 }
 
 /// The hosts that have the volume active.

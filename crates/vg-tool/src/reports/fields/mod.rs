@@ -1,5 +1,10 @@
-//! The table of all fields, with LVM2's names, headings, widths and order. `-o help` and the list in
+//! The table of all report fields, with LVM2's names, headings, widths and order. `-o help` and the list in
 //! vg-tool-reports(7) come from it.
+//!
+//! The submodules list their fields as `field(name, heading, type, help, getter)`. Spaces at the end of a heading set
+//! the column's minimum width. The getter computes the cell from a row. If it returns `None`, as through `?` on a row
+//! without such an object, the cell is empty, zero or "no". With `or_undefined(word, ..)` the cell shows that word
+//! instead.
 
 mod cluster;
 mod kernel;
@@ -48,7 +53,9 @@ impl Scope {
     pub fn with(self, others: &[Self]) -> Result<Self> {
         let has = |scope| self == scope || others.contains(&scope);
         let is_of_disks = matches!(self, Self::Label | Self::Pv | Self::Run);
-        match (has(Self::Lv) || has(Self::Segment), has(Self::Label) || has(Self::Pv) || has(Self::Run)) {
+        let has_volume_fields = has(Self::Lv) || has(Self::Segment);
+        let has_disk_fields = has(Self::Label) || has(Self::Pv) || has(Self::Run);
+        match (has_volume_fields, has_disk_fields) {
             (true, true) if is_of_disks => Ok(Self::Run),
             (true, true) => Err(Stop::failed(format_args!(
                 "Can't report LV and PV fields at the same time in report type \"{}\".",
@@ -231,6 +238,6 @@ fn flag<'a>(is_set: bool) -> Option<Cell<'a>> {
 }
 
 /// The cell from `get`. If there is none, the value is undefined, and is printed as `word`.
-fn or<'a>(word: &'static str, get: impl FnOnce() -> Option<Cell<'a>>) -> Option<Cell<'a>> {
-    get().or(Some(Cell::Undefined(word)))
+fn or_undefined<'a>(word: &'static str, get: impl FnOnce() -> Option<Cell<'a>>) -> Option<Cell<'a>> {
+    Some(get().unwrap_or(Cell::Undefined(word)))
 }

@@ -1,9 +1,9 @@
-//! The fields of physical volumes.
+//! The report fields of physical volumes, as `pvs -o` names them. The parent module explains the entries of the tables.
 
 use lvm2_format::Region;
 
 use super::Kind::{Flag, List, Number, Size, Text};
-use super::{Field, extents, field, flag, number, or, size, tags, text, uuid};
+use super::{Field, extents, field, flag, number, or_undefined, size, tags, text, uuid};
 use crate::reports::row::Disk;
 use crate::reports::{Cell, Row, attr};
 
@@ -24,7 +24,7 @@ pub const LABEL: &[Field] = &[
     field("pv_mda_size", "PMdaSize ", Size, "its smallest metadata area",
         |row| size(areas(*row).map(|it| it.size).min()?)),
     field("pv_ext_vsn", "PExtVsn", Number, "version of the label's extension",
-        |row| or("", || number(row.found()?.label.extension.as_ref().map_or(0, |it| it.version)))),
+        |row| or_undefined("", || number(row.found()?.label.extension.as_ref().map_or(0, |it| it.version)))),
 ];
 
 #[rustfmt::skip]

@@ -1,11 +1,12 @@
-//! The fields of the segments of volumes.
+//! The report fields of the segments of volumes, as in `lvs --segments`. The parent module explains the entries of the
+//! table.
 
 use lvm2_format::text::Value;
 use lvm2_format::{Lv, Mapping};
 
 use self::Content::{Data, RaidMetadata};
 use super::Kind::{Flag, List, Number, Size, Text};
-use super::{Field, extents, field, flag, list, number, or, size, tags, text};
+use super::{Field, extents, field, flag, list, number, or_undefined, size, tags, text};
 use crate::reports::row::Disk;
 use crate::reports::{Cell, Row};
 
@@ -15,7 +16,8 @@ pub const FIELDS: &[Field] = &[
         |row| text(row.segment.map_or("free", |it| if it.linear_area().is_some() { "linear" } else { it.kind() }))),
     field("stripes", "#Str", Number, "stripes or legs", |row| number(places(row, Data)?.len())),
     field("data_stripes", "#DStr", Number, "stripes without those for parity", data_stripes),
-    field("data_copies", "#Cpy", Number, "how often RAID has the data", |row| or("", || number(copies(row)?))),
+    field("data_copies", "#Cpy", Number, "how often RAID has the data",
+        |row| or_undefined("", || number(copies(row)?))),
     field("stripe_size", "Stripe", Size, "data on one stripe before the next", |row| match &row.segment?.mapping {
         Mapping::Striped { stripe_size, .. } => size((*stripe_size)?),
         Mapping::Other(_) => size(own(row, "stripe_size")?),
@@ -24,15 +26,16 @@ pub const FIELDS: &[Field] = &[
     field("chunk_size", "Chunk", Size, "a snapshot's or pool's unit of space",
         |row| size(own(row, "chunk_size").or_else(|| row.tie().or(cache(row))?.number("chunk_size"))?)),
     field("thin_count", "#Thins", Number, "volumes in a thin pool",
-        |row| or("", || thin_count(row))),
+        |row| or_undefined("", || thin_count(row))),
     field("discards", "Discards", Text, "what its pool is to do with discards",
         |row| text(row.thin_pool()?.text("discards").unwrap_or("ignore"))),
     field("cache_mode", "CacheMode", Text, "when a cache writes to its origin", |row| of_cache(row, "cache_mode")),
     field("zero", "Zero", Flag(&["zero"]), "its pool clears new chunks",
-        |row| or("unknown", || flag(row.thin_pool()?.number("zero_new_blocks") == Some(1)))),
+        |row| or_undefined("unknown", || flag(row.thin_pool()?.number("zero_new_blocks") == Some(1)))),
     field("transaction_id", "TransId", Number, "counts the changes of a thin pool",
-        |row| or("", || number(own(row, "transaction_id")?))),
-    field("thin_id", "ThId", Number, "a thin volume's number in its pool", |row| or("", || number(own(row, "device_id")?))),
+        |row| or_undefined("", || number(own(row, "transaction_id")?))),
+    field("thin_id", "ThId", Number, "a thin volume's number in its pool",
+        |row| or_undefined("", || number(own(row, "device_id")?))),
     field("seg_start", "Start", Size, "where it begins in the volume", |row| extents(row, row.segment?.start)),
     field("seg_start_pe", "Start", Number, "the same in extents", |row| number(row.segment?.start)),
     field("seg_size", "SSize", Size, "its size", |row| extents(row, length(row)?)),

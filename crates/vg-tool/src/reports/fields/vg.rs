@@ -1,8 +1,8 @@
-//! The fields of groups.
+//! The report fields of groups, as `vgs -o` names them. The parent module explains the entries of the table.
 
 use super::Kind::{Flag, List, Number, Size, Text};
 use super::pv::{Area, areas};
-use super::{Field, extents, field, flag, number, or, size, tags, text, uuid};
+use super::{Field, extents, field, flag, number, or_undefined, size, tags, text, uuid};
 use crate::reports::{Cell, Row, attr};
 
 #[rustfmt::skip]
@@ -51,7 +51,7 @@ pub const FIELDS: &[Field] = &[
     field("vg_mda_size", "VMdaSize ", Size, "its smallest metadata area",
         |row| size(used_areas(*row).map(|it| it.size).min()?)),
     field("vg_mda_copies", "#VMdaCps", Number, "metadata areas to use, or unmanaged",
-        |row| or("unmanaged", || match row.vg()?.metadata_copies {
+        |row| or_undefined("unmanaged", || match row.vg()?.metadata_copies {
             0 => None,
             u32::MAX => Some(Cell::Undefined("all")),
             copies => number(copies),

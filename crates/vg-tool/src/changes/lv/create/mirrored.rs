@@ -15,14 +15,17 @@ use crate::changes::opened::Opened;
 use crate::changes::session::Session;
 
 /// The maximum number of legs. It is LVM2's limit for type `mirror`.
-pub const MOST_LEGS: usize = 8;
+pub const MAX_LEGS: usize = 8;
 
 /// Reads `--type`, `--mirrors` and the options of the log. `None`: the volume is not to be mirrored.
 pub fn mirroring(options: &Options) -> Result<Option<Mirroring>> {
     let count =
-        |text: &str| text.parse().ok().filter(|count| *count < MOST_LEGS).ok_or_else(|| bad_value("mirrors", text));
+        |text: &str| text.parse().ok().filter(|count| *count < MAX_LEGS).ok_or_else(|| bad_value("mirrors", text));
     let copies: Option<usize> = options.value("mirrors").map(count).transpose()?;
-    let log = options.value("mirrorlog").or(options.has("corelog").then_some("core"));
+    let log = match options.value("mirrorlog") {
+        None if options.has("corelog") => Some("core"),
+        given => given,
+    };
     let kind = match (options.value("type"), copies, log) {
         (Some("raid1" | "mirror"), Some(0), _) => return Err(wrong_usage("lvcreate", "--mirrors must be at least 1.")),
         (Some("mirror"), ..) | (None, Some(1..), Some(_)) => Kind::Mirror,
@@ -56,6 +59,7 @@ pub fn create(
     if !matches!(request.size, Some(Size::Length(Length::Bytes(_) | Length::Extents(_)))) {
         new.extents = (new.extents / how.legs as u64).min(longest_mirror(&old, how, places)).max(1);
     }
+    // Enough ids for the data and the metadata of each leg, and for a log.
     let ids = (0..=2 * how.legs).map(|_| Host::new_id()).collect::<Result<Vec<_>>>()?;
     let vg = create_mirror(Vg::clone(&old), new, how, places, ids.into_iter())?;
     if dm_name(&vg.name, &format!("{name}_rimage_0")).len() + BEHIND.len() > MAX_NAME {

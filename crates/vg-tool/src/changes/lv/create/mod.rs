@@ -3,7 +3,7 @@
 mod mirrored;
 mod request;
 
-pub use mirrored::MOST_LEGS;
+pub use mirrored::MAX_LEGS;
 pub use request::{Kind, Request};
 
 use lvm2_edit::{
@@ -30,11 +30,18 @@ use crate::devices::{FirstActivation, mappable};
 /// The default chunk size of a snapshot, in sectors.
 const CHUNK: u64 = 8;
 
-/// Creates the volume. Returns its name, and whether its start was cleared.
+/// A volume that was just created.
+pub struct Created {
+    pub name: String,
+    /// Whether at least its first 4 KiB hold zeros.
+    pub is_zeroed: bool,
+}
+
+/// Creates the volume. If its extents are to be erased, that happens first, while the group is unlocked.
 ///
 /// # Errors
 /// There is no new volume.
-pub fn create(session: &Session, request: &Request) -> Result<(String, bool)> {
+pub fn create(session: &Session, request: &Request) -> Result<Created> {
     if session.options.has("erase") && !request.kind.has_old_data() {
         return Err(wrong_usage("lvcreate", "--erase is not for snapshots and thin volumes, which show no old data."));
     }
@@ -43,8 +50,8 @@ pub fn create(session: &Session, request: &Request) -> Result<(String, bool)> {
     let name = request.name.clone().unwrap_or_else(|| unused_name(&opened.vg()));
     let erases = erase::is_wanted(session, &opened.vg(), request.kind.has_old_data())?;
     if !erases || session.is_test || request.stripes.is_virtual() {
-        let (name, is_cleared) = make(session, opened, request, name, None)?;
-        return Ok((name, is_cleared || erases));
+        let created = make(session, opened, request, name, None)?;
+        return Ok(Created { name: created.name, is_zeroed: created.is_zeroed || erases });
     }
     let plan = |opened: &mut Opened| Ok((edit(session, opened, request, &name)?, name.clone()));
     erase::before(session, opened, plan, |mut name, mut erased| {
@@ -60,18 +67,14 @@ pub fn create(session: &Session, request: &Request) -> Result<(String, bool)> {
             }
             name = unused;
         }
-        let (name, _) = make(session, opened, request, name, erased)?;
-        Ok((name, true))
+        let created = make(session, opened, request, name, erased)?;
+        Ok(Created { is_zeroed: true, ..created })
     })
 }
 
-fn make(
-    session: &Session,
-    opened: Opened,
-    request: &Request,
-    name: String,
-    erased: Option<Erased>,
-) -> Result<(String, bool)> {
+/// Writes the group with the new volume, and activates the volume if that is wanted. `erased` has the planned metadata
+/// if its extents were erased before.
+fn make(session: &Session, opened: Opened, request: &Request, name: String, erased: Option<Erased>) -> Result<Created> {
     change_opened(session, opened, |opened| {
         let old = opened.vg();
         let is_erased = erased.is_some();
@@ -96,13 +99,13 @@ fn make(
         };
         let mode = match request.activate {
             Some(mode) if has_device => mode,
-            _ => return Ok((Change::Write(vg), (name, false))),
+            _ => return Ok((Change::Write(vg), Created { name, is_zeroed: false })),
         };
         let wipe = request.wipe;
         let zero = request.zero;
         let yes = session.options.has("yes");
         let first = FirstActivation { volume: name.clone(), mode, wipe, zero, is_erased, yes };
-        Ok((Change::WriteAndActivate(vg, first), (name, zero)))
+        Ok((Change::WriteAndActivate(vg, first), Created { name, is_zeroed: zero }))
     })
 }
 
@@ -116,6 +119,7 @@ pub fn new_volume(session: &Session, name: &str, extents: u64) -> Result<NewVolu
     Ok(NewVolume { name: name.into(), id: Host::new_id()?, creation, extents, alloc, tags: Vec::new() })
 }
 
+/// Returns the group's metadata with the new volume in it. Nothing is written yet.
 fn edit(session: &Session, opened: &mut Opened, request: &Request, name: &str) -> Result<Vg> {
     let old = opened.vg();
     let vg = Vg::clone(&old);
@@ -136,7 +140,10 @@ fn edit(session: &Session, opened: &mut Opened, request: &Request, name: &str) -
             Ok(create_volume(vg, new, &runs)?)
         }
         Kind::Mirrored(how) => mirrored::create(session, opened, request, new, *how, &within),
-        Kind::Pool => pool(session, vg, request, shaped(session, &old, request, new, &within)?, &within),
+        Kind::Pool => {
+            let new = shaped(session, &old, request, new, &within)?;
+            pool(session, vg, request, new, &within)
+        }
         Kind::Thin(pool) => thin(session, opened, new, pool, None),
         Kind::Snapshot(origin) => {
             let origin = find_origin(&old, origin)?;

@@ -12,6 +12,11 @@ use crate::changes::properties::volume::Properties;
 use crate::changes::session::Session;
 use crate::changes::target::{Named, check_new_volume, default_group};
 
+/// The values of `--type` that vg-tool can create.
+const SUPPORTED_TYPES: [&str; 9] =
+    ["linear", "striped", "snapshot", "thin", "thin-pool", "raid1", "mirror", "zero", "error"];
+
+/// The kind of volume to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Kind {
     Linear,
@@ -51,13 +56,16 @@ pub struct Request {
     pub chunk: Option<u64>,
     /// The size of a pool's metadata, in sectors.
     pub metadata: Option<u64>,
+    /// Whether a new pool gets a spare volume for the repair of its metadata.
     pub has_spare: bool,
     pub stripes: Stripes,
     pub tags: Vec<String>,
     pub properties: Properties,
     /// `None`: the volume stays inactive.
     pub activate: Option<LvMode>,
+    /// Whether to overwrite the first 4 KiB with zeros.
     pub zero: bool,
+    /// Whether to erase the signatures of old file systems.
     pub wipe: bool,
 }
 
@@ -82,18 +90,14 @@ impl Request {
         let name = options.value("name").and_then(|name| name.rsplit('/').next());
         let name = name.map(str::to_owned);
         let thin_size = options.value("virtualsize").map(|text| bytes("virtualsize", text)).transpose()?;
-        if given.is_some_and(|kind| {
-            !matches!(
-                kind,
-                "linear" | "striped" | "snapshot" | "thin" | "thin-pool" | "raid1" | "mirror" | "zero" | "error"
-            )
-        }) {
+        if given.is_some_and(|kind| !SUPPORTED_TYPES.contains(&kind)) {
             return Err(Stop::usage(
                 "vg-tool makes linear, striped, mirrored and thin volumes, thin pools and snapshots; for other types use \
                  LVM2's lvcreate.",
             ));
         }
         let is_thin = options.has("thin") || pool.is_some() || matches!(given, Some("thin" | "thin-pool"));
+        // The volume that the arguments name. Depending on the kind it is the pool, the origin, or the new volume.
         let pool = pool.map(|(_, pool)| pool).or_else(|| group.lv.clone());
         let one = |kind, name, size| Self::one(session, &group.vg, &devices, kind, name, size);
         let mirrored = mirroring(options)?.map(Kind::Mirrored);
@@ -120,6 +124,7 @@ impl Request {
         }
     }
 
+    /// The request for one volume of a known kind, with the settings from the remaining options.
     fn one(
         session: &Session,
         vg: &str,
@@ -185,6 +190,7 @@ impl Request {
     }
 }
 
+/// Splits `VG/POOL` or `POOL` into the group's name, if there is one, and the pool's name.
 fn in_group(session: &Session, text: &str) -> Result<(Option<String>, String)> {
     Ok(match Named::parse(&session.conf, text)? {
         Named { vg, lv: Some(lv) } => (Some(vg), lv),
@@ -197,6 +203,7 @@ fn is_device(session: &Session, text: &str, vg: &str) -> bool {
     !Named::parse(&session.conf, text).is_ok_and(|named| named.vg == vg)
 }
 
+/// Reads `--size` or `--extents`. `None`: neither is given.
 fn length(options: &Options) -> Result<Option<Size>> {
     let text = match (options.value("size"), options.value("extents")) {
         (Some(text), None) => return Ok(Some(Size::Length(Length::Bytes(bytes("size", text)?)))),

@@ -1,4 +1,6 @@
-//! Erases a whole volume. Each disk's own host does its part, and all hosts work at the same time.
+//! Fills a whole volume with zeros. So that the zeros need not cross the network, each disk is erased by the host that
+//! it is installed in: this command sends "orders" to the vg-keeper there (see [`forward`]). All hosts work at the same
+//! time. If a host does not answer, this command erases that disk itself.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,7 +21,7 @@ use crate::cluster::homes::nodes_by_owner;
 /// How often another host is asked for one step.
 const TRIES: u32 = 5;
 /// Up to this many bytes, the zeros cross the network sooner than the disk's host could take an order.
-const SMALL: u64 = 32 << 20;
+const MAX_BYTES_ERASED_LOCALLY: u64 = 32 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Ranges of bytes of the volume.
@@ -41,7 +43,7 @@ struct Erasure {
 pub fn erase(session: &Session, vg: &Vg, lv: &Lv, hosts: &[String], deadline: Option<Instant>) -> Result<bool> {
     let places = places(vg, lv);
     let total = places.last().map_or(0, |place| place.bytes.end);
-    let nodes = if vg.is_clustered() && total > SMALL { nodes_by_owner() } else { BTreeMap::new() };
+    let nodes = if vg.is_clustered() && total > MAX_BYTES_ERASED_LOCALLY { nodes_by_owner() } else { BTreeMap::new() };
     let mut own = Ranges::new();
     let mut remote: BTreeMap<&String, Ranges> = BTreeMap::new();
     for place in places {
@@ -114,18 +116,25 @@ impl Erasure {
         let outcome = self.advance(&mut ranges, |from| {
             // A host that has answered before may only be busy, or be starting its vg-keeper again.
             let tries = if from == first { 1 } else { TRIES };
-            (0..tries)
-                .take_while(|_| !self.has_failed.load(Relaxed))
-                .find_map(|_| self.order_step(&key, from))
-                .ok_or(())
+            for _ in 0..tries {
+                if self.has_failed.load(Relaxed) {
+                    break;
+                }
+                if let Some(next) = self.order_step(&key, from) {
+                    return Ok(next);
+                }
+            }
+            Err(())
         });
-        outcome.is_err().then_some(ranges)
+        if outcome.is_err() { Some(ranges) } else { None }
     }
 
-    /// Has the host with this key for orders run [`erase_from`].
+    /// Has another host run [`erase_from`], through the cluster key `key`. Returns the next byte to erase, or `None` if
+    /// the host has failed or made no progress.
     fn order_step(&self, key: &str, from: u64) -> Option<u64> {
         let args = ["lvchange", "--erase-from", &from.to_string(), "--", &self.name].map(str::to_owned).into();
-        let answer = forward::ask(key, &Order { args, ..Order::default() }).ok()?.ok()?;
-        answer.stdout.trim().parse().ok().filter(|next| answer.status == OK && *next > from)
+        let Ok(Ok(answer)) = forward::ask(key, &Order { args, ..Order::default() }) else { return None };
+        let next: u64 = answer.stdout.trim().parse().ok()?;
+        if answer.status == OK && next > from { Some(next) } else { None }
     }
 }

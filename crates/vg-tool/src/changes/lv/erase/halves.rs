@@ -1,11 +1,14 @@
-//! A guest can read a half of its mirror before md has resynced it. So a half that gets other extents, or a new disk, is
-//! not activated until it holds zeros.
+//! Erases the new extents of a half, which is one copy of a mirror that the guest keeps with md.
 //!
-//! No reserve is used, because the command that rebuilds a half keeps its domain from moving and must not take hours. The
-//! half has its extents at once, and a tag. vg-keeper finishes what the command leaves.
+//! A guest can read a half before md has resynced it, and would see another volume's old data there. So a half that
+//! gets other extents, or a new disk, is not activated until it holds zeros.
 //!
-//! A host of 0.6.0 ignores the tag, and may have given the half to its guest. So the tag alone never allows a write: the
-//! cluster's record must say too that the half has never had all data.
+//! Other volumes get their extents only after the erasure (see the parent module). That would be too slow here, because
+//! the command that rebuilds a half keeps its domain from migrating. So the half gets its extents at once, with a tag
+//! that marks it as not erased. vg-keeper finishes the erasure if the command does not.
+//!
+//! A host of version 0.6.0 ignores the tag, and may have given the half to its guest. So the tag alone never allows an
+//! erasure: the cluster's record must also say that the half has never had all data.
 
 use std::time::Instant;
 
@@ -23,11 +26,12 @@ use crate::changes::session::Session;
 use crate::changes::transaction::{Change, change_opened};
 use crate::cluster::lock::still_locked;
 
-/// What a volume needs.
+/// Whether a volume still has to be erased.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Need {
     /// It has no tag, or its tag is left over.
     Nothing,
+    /// It is a half without data, and can be erased now.
     ZerosNow,
     /// Its disk fails, or no copy in sync is in reach. Then the rebuild may be called off, which an erasure would delay.
     ZerosLater,
@@ -39,7 +43,7 @@ pub(super) fn need(opened: &mut Opened, lv: &Lv) -> Result<Need> {
         return Ok(Need::Nothing);
     }
     let halves = copies(opened, &vg, lv)?;
-    let own = halves.iter().find(|half| half.volumes[0].id == lv.id);
+    let own = halves.iter().find(|half| half.data().id == lv.id);
     let Some(own) = own.filter(|own| !own.copy.has_had_all()) else { return Ok(Need::Nothing) };
     // A copy in another group cannot be checked here.
     let has_source = halves.len() == 1 || halves.iter().any(|half| half.copy.is_in_sync() && half.is_in_reach(opened));

@@ -1,9 +1,10 @@
-//! A volume gets its new extents only when they hold zeros, so that it never shows another volume's data. That is the
-//! default in a clustered group. In a local group it takes `--erase`, because LVM2 does not erase.
+//! Fills new extents with zeros before a volume gets them, so that the volume never shows another volume's data. That
+//! is the default in a clustered group. In a local group it takes `--erase`, because LVM2 does not erase.
 //!
-//! The extents first go to a reserve volume. Each disk's own host erases them, a few seconds at a time and without the
-//! group's lock. Whoever works on a reserve holds its lock, and no command changes a reserve that is locked. So an order
-//! that comes late finds either the same extents, or no reserve.
+//! An erasure can take hours, so the group is not locked meanwhile. The extents are first given to a "reserve": a
+//! temporary volume that keeps other commands from allocating them. Each disk's own host then erases them, a few
+//! seconds at a time. Every process that works on a reserve holds its lock, and no command changes a reserve that is
+//! locked. So a request to erase that arrives late finds either the same extents, or no reserve.
 
 mod by_hosts;
 pub mod halves;
@@ -32,24 +33,29 @@ pub const OPTIONS: &[Opt] = &[
 
 /// A planned change whose new extents hold zeros.
 pub struct Erased {
+    /// The group when the change was planned.
     old: Vg,
+    /// The group with the change.
     planned: Vg,
+    /// The temporary volume that has the new extents for now.
     reserve: Lv,
     hold: Hold,
 }
 
-/// Keeps the extents of a volume as they are while it is erased.
+/// The locks that keep the extents of a volume from changing while it is erased.
 struct Hold {
     cluster: Option<Cluster>,
     _file: FileLock,
 }
 
 fn file_lock(session: &Session, vg: &Vg, reserve: &Lv, kind: Kind) -> Result<FileLock> {
-    FileLock::take(&session.conf.locking_dir(), &format!("M_{}", vg.id_of(reserve)), kind, kind == Kind::Shared)
+    // The exclusive lock only tests whether somebody erases the volume, so it does not wait.
+    let wait = kind == Kind::Shared;
+    FileLock::take(&session.conf.locking_dir(), &format!("M_{}", vg.id_of(reserve)), kind, wait)
 }
 
 impl Hold {
-    /// The caller has the group's lock.
+    /// Takes the locks. The caller must have the group's lock.
     fn take(session: &Session, vg: &Vg, reserve: &Lv) -> Result<Self> {
         let mut cluster = Cluster::join_for(vg)?;
         if let Some(cluster) = &mut cluster {
@@ -61,7 +67,7 @@ impl Hold {
         Ok(Self { cluster, _file: file_lock(session, vg, reserve, Kind::Shared)? })
     }
 
-    /// Returns when the cluster knows it.
+    /// Releases the locks. Unlike a drop, this waits for the cluster's answer.
     fn release(self, vg: &Vg, reserve: &Lv) {
         if let Some(mut cluster) = self.cluster {
             // If this fails, the lock ends with the connection.
@@ -70,10 +76,18 @@ impl Hold {
     }
 }
 
+/// Whether a process on any host has a [`Hold`] on the volume. Also true if that cannot be found out.
 fn is_held(session: &Session, opened: &mut Opened, reserve: &Lv) -> bool {
     let vg = opened.vg();
-    file_lock(session, &vg, reserve, Kind::Exclusive).is_err()
-        || opened.cluster.as_mut().is_some_and(|it| !it.other_holders(&vg, reserve).is_ok_and(|all| all.is_empty()))
+    let is_held_here = file_lock(session, &vg, reserve, Kind::Exclusive).is_err();
+    if is_held_here {
+        return true;
+    }
+    let Some(cluster) = &mut opened.cluster else { return false };
+    match cluster.other_holders(&vg, reserve) {
+        Ok(hosts) => !hosts.is_empty(),
+        Err(_) => true,
+    }
 }
 
 /// Whether the command erases the extents that it gives to a volume of `vg`. `shows_old_data`: a user of the volume could
@@ -94,7 +108,7 @@ pub fn is_wanted(session: &Session, vg: &Vg, shows_old_data: bool) -> Result<boo
 /// Checks that the metadata `new` leaves all extents alone that are being erased.
 ///
 /// # Errors
-/// It does not.
+/// The change affects a volume that is being erased.
 pub fn check_undisturbed(session: &Session, opened: &mut Opened, new: &Vg) -> Result<()> {
     let old = opened.vg();
     for lv in old.lvs.iter().filter(|lv| is_reserve(lv) || is_unerased(lv)) {
@@ -126,9 +140,12 @@ pub fn free_abandoned(session: &Session, group: &str) -> Result<()> {
     })
 }
 
-/// Makes a change in two steps. `plan` returns the changed group. Once its new extents are erased, `finish` gets the rest
-/// of that result, and makes the change with [`Erased::hand_out`]. It gets `None` if there was nothing to erase. The group
-/// is unlocked in between.
+/// Erases the new extents of a change before the change is made.
+///
+/// 1. `plan` returns the changed group, and a value for `finish`.
+/// 2. The new extents go to a reserve, and are erased while the group is unlocked.
+/// 3. `finish` locks the group again, and makes the change with [`Erased::hand_out`]. It gets `None` if there was
+///    nothing to erase.
 ///
 /// # Errors
 /// No volume has got any extent.
@@ -158,7 +175,9 @@ pub fn before<P, T>(
         let hold = Hold::take(session, &old, &reserve)?;
         vg.insert_lv(reserve.clone());
         let samples = Samples::of(opened, &old, &reserve)?;
-        Ok((Change::Write(vg), (rest, Some((Erased { old, planned, reserve, hold }, hosts(opened), samples)))))
+        let erased = Erased { old, planned, reserve, hold };
+        let work = Some((erased, hosts(opened), samples));
+        Ok((Change::Write(vg), (rest, work)))
     })?;
     let erased = match work {
         Some((erased, hosts, samples)) => erased.write_zeros(session, &hosts, &samples).map(|()| Some(erased)),

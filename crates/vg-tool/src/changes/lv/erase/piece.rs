@@ -34,6 +34,7 @@ pub struct Place {
     pub on_disk: Range<u64>,
 }
 
+/// Where the volume's bytes lie on its disks, in the order of the volume.
 pub fn places(vg: &Vg, lv: &Lv) -> Vec<Place> {
     let bytes = |extents: u32| u64::from(extents) * vg.extent_size * 512;
     let mut places = Vec::new();

@@ -1,5 +1,8 @@
-//! Checks that an erasure has worked. A new mirror skips its resync on the strength of it, and a disk or the way to it can
-//! report zeros that it has not written. Unused extents are mostly zeros anyway, so the sampled pages get a mark first.
+//! Checks that an erasure has worked, by reading some sample pages back.
+//!
+//! A new mirror skips its first resync because all legs hold zeros. But a faulty disk or transport can report success
+//! for zeros that it has not written. Unused extents are mostly zeros anyway, so the sample pages are filled with other
+//! bytes before the erasure.
 
 use std::io;
 use std::ops::Range;
@@ -33,10 +36,12 @@ impl Samples {
         Self(ranges.iter().map(|range| (device.clone(), range.clone())).collect())
     }
 
+    /// Fills the sample pages with bytes that are not zero. Call this before the erasure.
     pub fn mark(&self) -> Result<()> {
         self.each(true, |disk, page| disk.write(page.start, &page.map(|_| b'?').collect::<Vec<_>>()))
     }
 
+    /// Checks that the sample pages hold only zeros. Call this after the erasure.
     pub fn check(&self) -> Result<()> {
         self.each(false, |disk, Range { start, end }| {
             if disk.read(start, end - start)?.iter().all(|byte| *byte == 0) {
@@ -56,7 +61,8 @@ impl Samples {
     }
 }
 
-/// The last page of each of some equal parts, because a request that is cut short leaves its end out.
+/// The pages to sample. The range is split into equal parts, and the last page of each is taken, because a request that
+/// is cut short misses its end.
 fn pages(bytes: &Range<u64>) -> impl Iterator<Item = Range<u64>> {
     let length = bytes.end - bytes.start;
     let Range { start, end } = bytes.clone();

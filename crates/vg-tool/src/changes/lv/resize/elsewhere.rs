@@ -55,6 +55,7 @@ impl Asked {
     }
 }
 
+/// Waits until the other host has deleted the key, which is its answer. Returns false if the time is up first.
 fn await_deletion(key: &str, until: Instant) -> std::result::Result<bool, ClientError> {
     let mut client = Client::connect(None)?;
     while Instant::now() < until {

@@ -47,7 +47,9 @@ struct Plan {
     vg: Vg,
     /// The volume before the change.
     lv: Lv,
+    /// The volume's new length.
     extents: u64,
+    /// The striping of the added extents. `None` unless the volume grows.
     shape: Option<Shape>,
     /// The volume's device, if it is active here.
     device: Option<Info>,
@@ -138,6 +140,7 @@ fn with_file_system(session: &Session, request: &Request, first: &Plan) -> Resul
     if first.shrinks() { Ok(()) } else { file_system.grow(first.sectors()) }
 }
 
+/// Locks the group, plans the resize with `make`, erases the new extents if that is wanted, and writes the metadata.
 fn carry_out(session: &Session, request: &Request, make: impl FnOnce(&mut Opened) -> Result<Plan>) -> Result<()> {
     let open = || Opened::lock_and_read(session, &request.vg, Purpose::Change);
     let opened = open()?;
@@ -163,7 +166,8 @@ fn carry_out(session: &Session, request: &Request, make: impl FnOnce(&mut Opened
     })
 }
 
-/// A snapshot or a thin pool shows only what it has written. So vg-extender, which is in a hurry, never waits for zeros.
+/// Whether a user of the volume can read the old data in new extents. A snapshot or a thin pool shows only what it has
+/// written. So vg-extender, which must extend those before they are full, never waits for an erasure.
 fn shows_its_extents(vg: &Vg, lv: &Lv) -> bool {
     vg.snapshot(lv).is_none() && !vg.root(lv).is_pool()
 }
@@ -171,7 +175,7 @@ fn shows_its_extents(vg: &Vg, lv: &Lv) -> bool {
 fn check_unchanged(opened: &Opened, request: &Request, former: &Lv) -> Result<()> {
     let vg = opened.vg();
     let lv = find(&vg, request)?;
-    if (lv.id, &lv.segments) == (former.id, &former.segments) {
+    if lv.id == former.id && lv.segments == former.segments {
         return Ok(());
     }
     Err(Stop::failed(format_args!("Another command has changed {}/{} meanwhile. Try again.", vg.name, lv.name)))
@@ -222,7 +226,8 @@ fn new_length(session: &Session, opened: &Opened, request: &Request, direction: 
     let say = session.say;
     let lv = find(&vg, request)?;
     let within = ranges::named(opened, &request.devices)?;
-    let named = (!request.devices.is_empty() || !opened.group().failed().is_empty()).then_some(within.as_slice());
+    let is_restricted = !request.devices.is_empty() || !opened.group().failed().is_empty();
+    let named = if is_restricted { Some(within.as_slice()) } else { None };
     let words = |extents: u64| in_words(extents.saturating_mul(vg.extent_size));
     let amount = size.amount_in_extents(&vg, lv, named);
     if matches!(size.amount, Amount::Length(Length::Bytes(bytes)) if bytes % (vg.extent_size * 512) != 0) {
@@ -289,7 +294,7 @@ fn plan(
     let only_grows = extents > lv.extents() && !request.has_file_system;
     let others = if only_grows { opened.other_holders(lv)? } else { Vec::new() };
     let device = if others.is_empty() {
-        in_use::or_changeable(session, opened, &[lv])?.pop().map(|(_, device)| device)
+        in_use::check_changeable(session, opened, &[lv])?.pop().map(|(_, device)| device)
     } else {
         None
     };
@@ -332,8 +337,10 @@ fn confirm(session: &Session, plan: &Plan) -> Result<()> {
     Err(Stop::failed(format_args!("Logical volume {name} NOT reduced.")))
 }
 
-/// LVM2 shrinks an inactive volume unasked, and a forgotten plus is mended by growing it again. In a clustered group that
-/// would erase what was cut off. So a person is asked, and a script is told the way back.
+/// Warns before an inactive volume of a clustered group shrinks, and asks if stdin is a terminal.
+///
+/// LVM2 does not ask: whoever has typed `-L 1g` for `-L +1g` just grows the volume again. In a clustered group that
+/// would erase the data that was cut off, so the warning has the right command.
 fn confirm_inactive(session: &Session, plan: &Plan) -> Result<()> {
     let name = enrolled::full_name(&plan.vg, &plan.lv);
     // The transaction asks about the disk of an enrolled domain.
@@ -352,7 +359,8 @@ fn confirm_inactive(session: &Session, plan: &Plan) -> Result<()> {
     Err(Stop::failed(format_args!("Logical volume {name} NOT reduced.")))
 }
 
-/// A volume grows first onto the extents right after its end. Only the former metadata knows any others.
+/// The advice for undoing a reduction. lvextend takes the extents right after the volume's end first. If a whole
+/// segment was cut off, only the former metadata knows where it was.
 fn way_back(plan: &Plan, name: &str) -> String {
     let keeps_last_segment = plan.lv.segments.last().is_some_and(|last| u64::from(last.start) < plan.extents);
     if plan.lv.kind() == "striped" && keeps_last_segment {

@@ -38,6 +38,7 @@ pub const GROW_OPTIONS: &[Opt] = &[
     opt("or-less", None, None, "if too few extents are free, take those that are; it is no error if none is"),
 ];
 
+/// One volume to be resized.
 #[derive(Debug)]
 pub struct Request {
     pub vg: String,
@@ -47,6 +48,7 @@ pub struct Request {
     pub devices: Vec<String>,
     pub alloc: Alloc,
     pub stripes: Stripes,
+    /// Whether the file system on the volume is resized too (`--resizefs`).
     pub has_file_system: bool,
 }
 
@@ -76,10 +78,13 @@ impl Request {
         let Some((path, devices)) = args.split_first() else { return Err(no_such_syntax(command)) };
         let metadata = options.value("poolmetadatasize").map(|text| new_size(command, "size", text, Direction::Grow));
         let metadata = metadata.transpose()?;
-        let size = match size {
-            size if size.or(metadata).is_some() => size,
-            _ if devices.is_empty() || direction == Direction::Shrink => return Err(no_such_syntax(command)),
-            _ => Some(NewSize { sign: Sign::Plus, amount: Amount::Length(Length::OfPvs(100)) }),
+        let size = if size.is_some() || metadata.is_some() {
+            size
+        } else if devices.is_empty() || direction == Direction::Shrink {
+            return Err(no_such_syntax(command));
+        } else {
+            // Without a size, the volume grows by all free space of the named devices.
+            Some(NewSize { sign: Sign::Plus, amount: Amount::Length(Length::OfPvs(100)) })
         };
         if direction == Direction::Shrink {
             no_more(devices)?;

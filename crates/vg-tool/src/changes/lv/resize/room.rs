@@ -12,6 +12,7 @@ use crate::changes::ranges;
 
 #[derive(Debug)]
 pub struct Room {
+    /// The extents that the allocation may choose from.
     pub within: Vec<Run>,
     /// The other halves of the mirror, if their disks were excluded.
     avoided: Vec<String>,
@@ -25,8 +26,8 @@ impl Room {
     pub fn of(opened: &mut Opened, lv: &Lv, request: &Request) -> Result<Self> {
         let vg = opened.vg();
         let mut within = ranges::named(opened, &request.devices)?;
-        let is_free = request.alloc.policy_for(&vg, Some(lv)) == Policy::Anywhere;
-        let halves = if is_free { Vec::new() } else { other_halves(opened, &vg, lv)? };
+        let may_go_anywhere = request.alloc.policy_for(&vg, Some(lv)) == Policy::Anywhere;
+        let halves = if may_go_anywhere { Vec::new() } else { other_halves(opened, &vg, lv)? };
         if halves.is_empty() {
             return Ok(Self { within, avoided: Vec::new() });
         }

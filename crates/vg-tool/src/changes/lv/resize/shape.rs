@@ -27,8 +27,11 @@ pub fn fit(session: &Session, opened: &mut Opened, request: &Request, extents: u
     let shape = grown.unwrap_or(Shape::Linear);
     let mut new = shape.round(&vg, lv, extents);
     let may_stay = session.options.has("or-less");
-    if shape.width() > 1 && (may_stay || matches!(request.size.amount, Amount::Length(length) if length.is_share())) {
-        new = new.min(old + request.alloc.striped_room(&vg, Some(lv), shape, &Room::of(opened, lv, request)?.within));
+    // With `--or-less` or a percentage, the size is only an upper limit.
+    let is_percentage = matches!(request.size.amount, Amount::Length(length) if length.is_share());
+    if shape.width() > 1 && (may_stay || is_percentage) {
+        let room = Room::of(opened, lv, request)?;
+        new = new.min(old + request.alloc.striped_room(&vg, Some(lv), shape, &room.within));
     }
     if new != extents {
         let way = if new > extents { "up" } else { "down" };

@@ -26,9 +26,11 @@ pub fn folder(group: &str, volume: &str) -> PathBuf {
     Path::new(FOLDER).join(format!("{group}-{volume}-{time}-{}", std::process::id()))
 }
 
+/// The saved bytes of one repair.
 #[derive(Debug)]
 pub struct Kept {
     folder: PathBuf,
+    /// The folders of the legs for which something was saved.
     of_legs: BTreeSet<PathBuf>,
 }
 

@@ -38,11 +38,11 @@ pub const KEEP: Opt = opt(
     Some("SIZE"),
     "with --repair-from: save the overwritten bytes, and stop at this size (256m); 0: save none",
 );
-const USUALLY_KEPT: &str = "256m";
+const DEFAULT_KEEP: &str = "256m";
 /// No further piece is begun when the guest has waited this long.
 const SUSPENSION_TIME_LIMIT: Duration = Duration::from_millis(150);
 /// With this many unreadable pieces, a whole disk is failing.
-const MOST_UNREADABLE: u32 = 16;
+const MAX_UNREADABLE_PIECES: u32 = 16;
 
 /// What must stay the same during a repair.
 #[derive(Debug, PartialEq, Eq)]
@@ -55,6 +55,7 @@ struct Volume {
     leg_names: Vec<String>,
 }
 
+/// A repair in progress.
 struct Repair<'a> {
     session: &'a Session,
     group: &'a str,
@@ -66,6 +67,7 @@ struct Repair<'a> {
     /// The most bytes to overwrite and keep. `None`: all are overwritten, and none is kept.
     limit: Option<u64>,
     kept: Kept,
+    /// The number of bytes that were overwritten so far.
     overwritten: u64,
     /// Where the range ends that is being repaired.
     end: u64,
@@ -75,13 +77,15 @@ struct Repair<'a> {
 /// The volume is no raid1 in sync on this host, the answer was no, or differences may be left.
 pub fn repair_from(session: &Session, group: &str, lv: &str, leg: &str) -> Result<()> {
     session.refuse_test()?;
-    let keep = session.options.value("keep").unwrap_or(USUALLY_KEPT);
-    let limit = Some(size::parse_default(keep, 'm').ok_or_else(|| bad_value("keep", keep))?).filter(|bytes| *bytes > 0);
+    let keep = session.options.value("keep").unwrap_or(DEFAULT_KEEP);
+    let keep_bytes = size::parse_default(keep, 'm').ok_or_else(|| bad_value("keep", keep))?;
+    let limit = if keep_bytes > 0 { Some(keep_bytes) } else { None };
     let (leg, mut ranges) = leg_and_ranges(leg).ok_or_else(|| {
         bad_value("repair-from", leg).then("A range is :OFFSET+LENGTH, in bytes that are multiples of 512.")
     })?;
     // Do not hold the group's lock while a person thinks.
-    let volume = open(session, group, lv)?.1;
+    let (opened, volume) = open(session, group, lv)?;
+    drop(opened);
     let name = volume.name.clone();
     let leg = leg.strip_prefix(&format!("{group}/")).unwrap_or(leg);
     let source = volume.leg_names.iter().position(|known| known == leg).ok_or_else(|| {
@@ -119,7 +123,10 @@ fn leg_and_ranges(text: &str) -> Option<(&str, Vec<Range<u64>>)> {
     let bytes = |text: &str| text.parse::<u64>().ok().filter(|bytes| bytes % SECTOR as u64 == 0);
     let range = |text: &str| {
         let (offset, length) = text.split_once('+')?;
-        Some(bytes(offset)?..bytes(offset)?.checked_add(bytes(length).filter(|length| *length > 0)?)?)
+        let start = bytes(offset)?;
+        let length = bytes(length).filter(|length| *length > 0)?;
+        let end = start.checked_add(length)?;
+        Some(start..end)
     };
     let mut parts = text.split(':');
     Some((parts.next()?, parts.map(range).collect::<Option<_>>()?))
@@ -153,7 +160,7 @@ impl Repair<'_> {
         let mut at = range.start;
         let mut unreadable = 0;
         self.end = range.end;
-        while at < self.end && unreadable < MOST_UNREADABLE {
+        while at < self.end && unreadable < MAX_UNREADABLE_PIECES {
             let piece = self.piece(at);
             let began = Instant::now();
             at = match self.legs()?.read(&piece) {

@@ -1,4 +1,5 @@
-//! Chooses which bytes of a piece to overwrite next.
+//! Chooses which sectors `lvchange --repair-from` overwrites next. The legs are compared a piece at a time, and
+//! neighbouring sectors that differ from the chosen leg are joined into runs, so that each run takes one write.
 
 use std::ops::Range;
 
@@ -10,6 +11,7 @@ const MAX_RUNS: usize = 32;
 /// Runs of sectors that differ from the chosen leg. All numbers are bytes within the piece.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Runs {
+    /// For each leg, the runs to overwrite.
     pub of_legs: Vec<Vec<Range<usize>>>,
     /// The length of all runs.
     pub bytes: u64,

@@ -89,10 +89,15 @@ impl Subject {
 pub struct Settings {
     /// Whether to read the second metadata area.
     is_second: bool,
+    /// The offsets of the first and the second metadata area.
     offset: [Option<u64>; 2],
+    /// The sizes of these areas.
     size: [Option<u64>; 2],
+    /// A search lists only the texts with this sequence number.
     seqno: Option<u64>,
+    /// A search lists only the text at this offset.
     text_offset: Option<u64>,
+    /// The PV id that a repair gives the disk.
     id: Option<Id>,
 }
 

@@ -36,7 +36,7 @@ pub fn repair(session: &Session, path: &str, file: &str, settings: &Settings) ->
     let subject = Subject::open(path)?;
     let pv = described(&vg, &subject, settings)?;
     check_disk(session, &world, device, &vg, pv)?;
-    in_use::all_others(session, global.cluster.as_mut(), &vg)?;
+    in_use::check_active_are_in(session, global.cluster.as_mut(), &vg)?;
     let text = text(session, &world, &vg)?;
     let label = label(&subject, settings, &vg, pv);
     check_fit(&vg, pv, lvm2_edit::Disk { device: path, size: subject.size, label: &label })?;
@@ -70,7 +70,7 @@ pub fn repair(session: &Session, path: &str, file: &str, settings: &Settings) ->
     disk.write(label.sector * SECTOR as u64, &label.encode().at(path)?).and_then(|()| disk.sync()).at(path)
 }
 
-/// Finds the disk in the file: by the admin's word, else by its label, else by the name that it had.
+/// Finds the disk in the file: by the id in `--settings`, else by its label, else by the name that it had.
 fn described<'v>(vg: &'v Vg, subject: &Subject, settings: &Settings) -> Result<&'v Pv> {
     let id = settings.id.or(subject.label.as_ref().ok().map(|label| label.id));
     let mut pvs = vg.pvs.iter().filter(|pv| id.map_or(pv.device == subject.name, |id| pv.id == id));
@@ -94,6 +94,7 @@ fn check_disk(session: &Session, world: &World, device: &Device, vg: &Vg, pv: &P
     }
     check_whole(&session.conf, device)?;
     session.filter.check_stays_listed(device, pv.id)?;
+    // Refuse if another device has this id, or if this device has another id.
     if let Some(other) =
         world.pvs.iter().chain(&world.duplicates).find(|it| (it.label.id == pv.id) != (it.device == *device))
     {

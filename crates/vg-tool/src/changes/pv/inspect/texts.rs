@@ -1,4 +1,5 @@
-//! `pvck --dump metadata`, `metadata_all`, `metadata_search` and `metadata_area`.
+//! Finds and prints the metadata texts on a disk, for `pvck --dump metadata`, `metadata_all`, `metadata_search` and
+//! `metadata_area`. A metadata area is a ring buffer, so it still has older texts beside the committed one.
 
 use std::fs::File;
 use std::io::{IsTerminal, Write};

@@ -41,7 +41,7 @@ pub fn resync(session: &Session, world: &World, vg: &mut Vg, blank: &[usize]) ->
         }
         let source = legs.iter().rev().filter(|leg| !is_blank(leg)).max_by_key(|(_, rank)| *rank);
         let Some((source, _)) = source else { continue };
-        in_use::everywhere(session, None, &old, &[lv])?;
+        in_use::check_inactive(session, None, &old, &[lv])?;
         for part in mirrored.legs.iter().filter_map(|leg| leg.meta).chain(mirrored.log) {
             clear_on_disk(world, &old, part)?;
         }

@@ -6,7 +6,7 @@ use lvm2_edit::{Lost, invalidate_snapshots, mark_missing, volumes_on};
 use lvm2_format::family::MAX_DEPTH;
 use lvm2_format::{Id, Lv, Vg};
 
-use super::records::{lies_on, mark_old};
+use super::records::{lies_on, mark_copies_stale};
 use crate::args::say::ask;
 use crate::args::size;
 use crate::args::stop::{Context, Result, Stop};
@@ -99,7 +99,7 @@ fn confirm(
         .then(format_args!("Add it with vgextend {} {path}; lost copies are then rebuilt on it.", vg.name)));
     }
     if vg.is_clustered() {
-        mark_old(session, &vg, &[index], true)?;
+        mark_copies_stale(session, &vg, &[index], true)?;
     }
 
     let lost = without_other_copy(opened, &vg, index)?;

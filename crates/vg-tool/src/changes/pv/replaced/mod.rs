@@ -36,16 +36,18 @@ pub fn adopt(session: &Session, world: &World, vg: &mut Vg, left_out: &[Id]) -> 
     let is_new = |(index, device): &(usize, usize)| {
         used.iter().any(|(pv, ..)| pv == index) && is_replaced(&pvs[*index], &world.pvs[*device])
     };
+    // Each entry is a disk's index in `vg.pvs`, and its index in `world.pvs`.
     let (mut new, known): (Vec<_>, Vec<_>) = present.partition(is_new);
     new.retain(|(index, _)| !vg.pvs[*index].flags.has("MISSING") && !left_out.contains(&vg.pvs[*index].id));
 
     let intact = session.options.values("has-data").map(|path| Ok(world.pv_on(dev::find(&world.devices, path)?)));
     let intact = intact.collect::<Result<Vec<_>>>()?;
+    // The replaced disks without data. The admin names the others with `--has-data`.
     let blank: Vec<_> =
         new.iter().filter(|(_, device)| !intact.contains(&Some(*device))).map(|(index, _)| *index).collect();
     if !blank.is_empty() {
         if vg.is_clustered() {
-            for half in records::mark_old(session, vg, &blank, false)? {
+            for half in records::mark_copies_stale(session, vg, &blank, false)? {
                 // A thin volume or a snapshot shows nothing of the disk itself.
                 if vg.lvs.with_id(half).is_some_and(|lv| lv.kind() == "striped" && vg.snapshot(lv).is_none()) {
                     set_unerased(vg, half, true);
@@ -79,6 +81,7 @@ pub fn adopt(session: &Session, world: &World, vg: &mut Vg, left_out: &[Id]) -> 
     Ok(written.into_iter().map(|(_, device)| device).collect())
 }
 
+/// Writes a stamp to the disk.
 fn stamp(found: &Found, stamp: Stamp) -> Result<Life> {
     let name = found.device.name();
     let sector = stamp

@@ -22,7 +22,7 @@ const NOT_RECORDED: &str = "the record of its copies is not changed; run this co
 ///
 /// # Errors
 /// Some data would have no in-sync copy left; then no record has changed. Or the cluster refuses a record.
-pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize], is_test: bool) -> Result<Vec<Id>> {
+pub fn mark_copies_stale(session: &Session, vg: &Vg, blank: &[usize], is_test: bool) -> Result<Vec<Id>> {
     let id = |lv: &Lv| vg.id_of(lv);
     let lost: Vec<_> = vg.lvs.iter().filter(|lv| lies_on(vg, lv, blank, MAX_DEPTH)).map(id).collect();
     let mut client = Client::connect(None).at(&vg.name)?;
@@ -39,7 +39,8 @@ pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize], is_test: bool) -> R
             next.ok_or_else(|| no_copy_left(&name, &format!("vg-tool lvchange -aey --accept-stale REASON {name}")))?;
         mirrors.push((name, stored, next));
     }
-    for key in client.keys(keys::COPIES, false).at(&vg.name)?.1 {
+    let (_, guests) = client.keys(keys::COPIES, false).at(&vg.name)?;
+    for key in guests {
         let entry = Entry::read(&key).at(&vg.name)?;
         let name = format!("domain {}", entry.domain);
         let next = entry.record.after_replacing(&lost, now());

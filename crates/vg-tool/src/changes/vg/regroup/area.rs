@@ -20,6 +20,7 @@ pub fn text_of(session: &Session, vg: &Vg) -> Result<Vec<u8>> {
     Ok(to_disk(vg, &session.host.origin(&format!("Write from {}.", session.host.command))))
 }
 
+/// One metadata area of a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Area<'a> {
     pub device: &'a Device,

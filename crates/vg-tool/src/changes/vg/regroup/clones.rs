@@ -7,7 +7,7 @@ use lvm2_edit::{GroupProperty, rename_group, set_clustered, set_group};
 use lvm2_format::{Id, Label, Vg};
 use nines_proto::ctl::Mode;
 
-use super::{Area, spread, text_of};
+use super::{Area, text_of, write_to_all_disks};
 use crate::args::host::Host;
 use crate::args::stop::{Context, Result, Stop};
 use crate::changes::opened::check_known;
@@ -49,6 +49,7 @@ pub fn import_clones(session: &Session, paths: &[String], base: Option<&str>) ->
     for path in paths {
         target::pv(&clones, path)?;
     }
+    // If an earlier import was interrupted, some of the disks have the new group already.
     let begun = clones.groups.iter().map(|group| &*group.vg).find(|vg| !waiting(&clones, vg).is_empty());
     let new = match begun {
         Some(vg) => vg.clone(),
@@ -56,9 +57,8 @@ pub fn import_clones(session: &Session, paths: &[String], base: Option<&str>) ->
     };
     lock(&new.name)?;
     let waiting = waiting(&clones, &new);
-    if waiting.len() + clones.devices_of(&new).iter().flatten().count() != new.pvs.len()
-        || clones.pvs.len() != new.pvs.len()
-    {
+    let already_imported = clones.devices_of(&new).iter().flatten().count();
+    if waiting.len() + already_imported != new.pvs.len() || clones.pvs.len() != new.pvs.len() {
         return Err(Stop::failed("The devices to import must match the devices in the VG."));
     }
     for (found, label) in &waiting {
@@ -76,7 +76,7 @@ pub fn import_clones(session: &Session, paths: &[String], base: Option<&str>) ->
         still_locked(global.cluster.as_ref(), &new.name)?;
         switch(session, found, label, &text)?;
     }
-    spread(session, new, global.cluster.as_ref())
+    write_to_all_disks(session, new, global.cluster.as_ref())
 }
 
 /// The id that the disk `old` gets in the group `group`.
@@ -118,7 +118,7 @@ fn renewed(session: &Session, all: &World, clones: &World, base: Option<&str>) -
         return Err(Stop::failed("VG is missing a device.").then("All PVs in the VG must be imported together."));
     }
     // Without a second device these are the only disks of the group, and they may belong to another host.
-    if clones.pvs.iter().any(|found| twins(all, found).next().is_none()) {
+    if clones.pvs.iter().any(|found| duplicates_of(all, found).next().is_none()) {
         session.check_access(old)?;
         if old.is_clustered() && crate::cluster::lock::configured() {
             return Err(Stop::failed(format_args!(
@@ -145,7 +145,7 @@ fn renewed(session: &Session, all: &World, clones: &World, base: Option<&str>) -
 }
 
 /// The other devices with the same id.
-fn twins<'a>(all: &'a World, own: &'a Found) -> impl Iterator<Item = &'a Found> {
+fn duplicates_of<'a>(all: &'a World, own: &'a Found) -> impl Iterator<Item = &'a Found> {
     let numbers = |found: &Found| (found.device.major, found.device.minor);
     all.pvs
         .iter()
@@ -160,27 +160,32 @@ fn check_unused(session: &Session, all: &World, found: &Found, cluster: Option<&
         return Err(Stop::failed(format_args!("Device {name} has active LVs, deactivate first.")));
     }
     let original = all.groups.iter().map(|group| &group.vg).find(|vg| vg.pvs.iter().any(|pv| pv.id == found.label.id));
-    match original.filter(|vg| vg.is_clustered() && !twins(all, found).any(|twin| twin.device.has_holders())) {
+    match original
+        .filter(|vg| vg.is_clustered() && !duplicates_of(all, found).any(|duplicate| duplicate.device.has_holders()))
+    {
         Some(vg) if cluster.is_none() && found.device.remote_address().is_some() => Err(Stop::failed(format_args!(
             "{name} may be in use in the cluster of VG {}. Run this command on one of its hosts.",
             vg.name
         ))),
-        Some(vg) => in_use::everywhere(session, cluster, vg, &vg.lvs.iter().collect::<Vec<_>>()).map_err(|stop| {
+        Some(vg) => in_use::check_inactive(session, cluster, vg, &vg.lvs.iter().collect::<Vec<_>>()).map_err(|stop| {
             stop.then(format_args!("Nothing shows that {name} is the copy, and not the disk that is in use."))
         }),
         None => Ok(()),
     }
 }
 
-/// Checks that the disk is not its own twin under another name: a random text in its free ring must not appear there.
+/// Checks that the disk is not one of its duplicates under another name: a random text in its free ring must not appear
+/// there.
 fn check_distinct(all: &World, found: &Found) -> Result<()> {
     let Some(area) = Area::all([found]).into_iter().next() else { return Ok(()) };
     let mark = Host::new_id()?;
-    let at = area.header.start + area.prepare(mark.as_bytes())?.offset;
-    for twin in twins(all, found) {
+    let slot = area.prepare(mark.as_bytes())?;
+    let at = area.header.start + slot.offset;
+    for duplicate in duplicates_of(all, found) {
         let name = found.device.name();
-        let other = twin.device.name();
-        if Disk::open(&twin.device.path, false, false).and_then(|disk| disk.read(at, 32)).at(&other)? == mark.as_bytes()
+        let other = duplicate.device.name();
+        if Disk::open(&duplicate.device.path, false, false).and_then(|disk| disk.read(at, 32)).at(&other)?
+            == mark.as_bytes()
         {
             return Err(Stop::failed(format_args!("{name} is not a copy: it is the same disk as {other}.")));
         }

@@ -81,7 +81,7 @@ pub fn give_disks(session: &Session, from: &mut Opened, to: Vg, lock: Option<&Cl
 
     let rest = if rest.pvs.is_empty() { None } else { Some(rest) };
     let moved = if rest.is_some() { inseparable(&old, &volumes_on(&old, ids)) } else { old.lvs.iter().collect() };
-    check_unbound(session, from, &moved)?;
+    check_ids_unused(session, from, &moved)?;
     let harms: Vec<_> = moved.iter().map(|lv| (full_name(&old, lv), Harm::Renaming)).collect();
     enrolled::confirm(session, &old, &harms)?;
     hand_over(session, from, rest, new.clone(), lock)?;
@@ -97,7 +97,7 @@ pub fn give_disks(session: &Session, from: &mut Opened, to: Vg, lock: Option<&Cl
 /// As [`give_disks`].
 pub fn renew_group_id(session: &Session, opened: &mut Opened, vg: Vg) -> Result<()> {
     let old = opened.vg();
-    check_unbound(session, opened, &old.lvs.iter().collect::<Vec<_>>())?;
+    check_ids_unused(session, opened, &old.lvs.iter().collect::<Vec<_>>())?;
     hand_over(session, opened, None, Vg { id: Host::new_id()?, ..vg }, None)
 }
 
@@ -108,7 +108,7 @@ pub fn renew_group_id(session: &Session, opened: &mut Opened, vg: Vg) -> Result<
 pub fn renew_disk_id(session: &Session, opened: &mut Opened, mut vg: Vg, path: &str) -> Result<()> {
     let old = opened.vg();
     let (index, at) = opened.present(path)?;
-    check_unbound(session, opened, &old.lvs.iter().collect::<Vec<_>>())?;
+    check_ids_unused(session, opened, &old.lvs.iter().collect::<Vec<_>>())?;
     opened.archive(session)?;
     let found = &opened.world.pvs[at];
     let lock = opened.cluster.as_ref();
@@ -126,11 +126,11 @@ pub fn renew_disk_id(session: &Session, opened: &mut Opened, mut vg: Vg, path: &
     let slot = area.prepare(&text_of(session, &vg)?)?;
     still_locked(lock, &vg.name)?;
     area.commit(slot, Some(&label))?;
-    spread(session, vg, lock)
+    write_to_all_disks(session, vg, lock)
 }
 
 /// Checks that nothing knows the volumes by their present ids: no device, no lock and no record of the cluster.
-fn check_unbound(session: &Session, opened: &mut Opened, lvs: &[&Lv]) -> Result<()> {
+fn check_ids_unused(session: &Session, opened: &mut Opened, lvs: &[&Lv]) -> Result<()> {
     let vg = opened.vg();
     missing::check_whole(opened.group())?;
     moving::check_none(&vg)?;
@@ -140,7 +140,7 @@ fn check_unbound(session: &Session, opened: &mut Opened, lvs: &[&Lv]) -> Result<
             vg.name
         )));
     }
-    in_use::everywhere(session, opened.cluster.as_mut(), &vg, lvs)?;
+    in_use::check_inactive(session, opened.cluster.as_mut(), &vg, lvs)?;
     let Some(cluster) = &mut opened.cluster else { return Ok(()) };
     cluster.check_unsaved(&vg, lvs)?;
     for lv in lvs {
@@ -213,13 +213,13 @@ fn hand_over(
     new.seqno = if exists { reserve(&new, 1)? } else { new.seqno.saturating_add(1) };
     put(deciding, &new)?;
     let left = match rest {
-        Some(rest) => spread(session, rest.clone(), own).map(|()| lost_volumes::note(session, &old, &rest)),
+        Some(rest) => write_to_all_disks(session, rest.clone(), own).map(|()| lost_volumes::note(session, &old, &rest)),
         None => {
             forget(session, &old, &new);
             Ok(())
         }
     };
-    spread(session, new, lock.or(own)).and(left)
+    write_to_all_disks(session, new, lock.or(own)).and(left)
 }
 
 /// Removes the record and the backup of a group that has become a part of `new`.
@@ -246,7 +246,7 @@ fn reserve(vg: &Vg, count: u32) -> Result<u32> {
 }
 
 /// Writes a group that is committed on one disk to all its disks.
-fn spread(session: &Session, mut vg: Vg, lock: Option<&Cluster>) -> Result<()> {
+fn write_to_all_disks(session: &Session, mut vg: Vg, lock: Option<&Cluster>) -> Result<()> {
     let world = World::scan(&session.conf, &session.filter);
     let written = precommit(Writer::open, session, &world, &mut vg, &[], lock).and_then(|it| it.commit(session, lock));
     let advice = format!("VG {0} has changed, but not on all its disks. Run: vgck --updatemetadata {0}", vg.name);
