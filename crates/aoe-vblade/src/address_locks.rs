@@ -38,7 +38,8 @@ impl AddressLocks {
         Self { file: file.ok(), namespace }
     }
 
-    /// Locks an address. If another process holds the lock, returns the name of that process.
+    /// Locks an address. If another process holds the lock, returns that process's name for a message. `None`: the
+    /// address may be used, because it is locked now or because locking is not possible here.
     #[must_use]
     pub fn lock(&self, address: Address) -> Option<String> {
         let file = self.file.as_ref()?;

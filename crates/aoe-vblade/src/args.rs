@@ -85,7 +85,7 @@ pub struct ExportOptions {
 
 /// What is wrong with the command line, as text. The usage line is printed after it, or alone if there is no text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wrong(pub Option<String>);
+pub struct UsageError(pub Option<String>);
 
 /// The default of `-b`. It is more than the number of requests that a Linux host keeps in flight by default.
 const BUFFERS: u16 = 128;
@@ -109,6 +109,7 @@ const GRAMMAR: Grammar<'_> = Grammar {
     ],
 };
 
+/// The options and operands as they were read, before defaults are applied and their combination is checked.
 #[derive(Debug, Default)]
 struct Given {
     buffers: Option<u16>,
@@ -132,10 +133,10 @@ struct Given {
 ///
 /// # Errors
 /// An argument is wrong or missing.
-pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Invocation, Wrong> {
+pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Invocation, UsageError> {
     let mut given = Given::default();
-    if let Some(other) = given.take(arguments)? {
-        return Ok(other);
+    if let Some(help_or_version) = given.take(arguments)? {
+        return Ok(help_or_version);
     }
     let process = std::mem::take(&mut given.process);
     let exports = match given.config.take() {
@@ -153,7 +154,7 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Invocation
 
 impl Given {
     /// Stores the options and operands of `arguments` in `self`. Returns `Some` only for `--help` and `--version`.
-    fn take(&mut self, arguments: impl IntoIterator<Item = OsString>) -> Result<Option<Invocation>, Wrong> {
+    fn take(&mut self, arguments: impl IntoIterator<Item = OsString>) -> Result<Option<Invocation>, UsageError> {
         let mut line = getopt::Line::default();
         let parsed = GRAMMAR.parse_into(&mut line, &arguments.into_iter().collect::<Vec<_>>());
         for getopt::Opt { name, value } in line.options {
@@ -192,7 +193,7 @@ impl Given {
             || !self.operands.is_empty()
     }
 
-    fn set_value(&mut self, name: &str, value: &str) -> Result<(), Wrong> {
+    fn set_value(&mut self, name: &str, value: &str) -> Result<(), UsageError> {
         let refuse = |wanted: &str| wrong(format!("-{name} `{value}': not {wanted}"));
         match name {
             "b" => {
@@ -233,8 +234,8 @@ impl Given {
         Ok(())
     }
 
-    fn export(self) -> Result<ExportOptions, Wrong> {
-        let operands: [OsString; 4] = self.operands.try_into().map_err(|_| Wrong(None))?;
+    fn export(self) -> Result<ExportOptions, UsageError> {
+        let operands: [OsString; 4] = self.operands.try_into().map_err(|_| UsageError(None))?;
         let [shelf, slot, names, path] = operands;
         let [shelf, slot, names] = [shelf, slot, names].map(|text| text.to_string_lossy().into_owned());
         let address = Address {
@@ -277,10 +278,11 @@ impl Given {
     }
 }
 
-fn wrong(message: impl Into<String>) -> Wrong {
-    Wrong(Some(message.into()))
+fn wrong(message: impl Into<String>) -> UsageError {
+    UsageError(Some(message.into()))
 }
 
+/// Parses decimal digits. `None`: the text has other characters, or the number is above `most`.
 fn number<N: std::str::FromStr + PartialOrd + Copy>(text: &str, most: N) -> Option<N> {
     if !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;

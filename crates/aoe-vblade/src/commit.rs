@@ -27,6 +27,7 @@ const TRIAL: std::ops::Range<u32> = 512..768;
 /// Measures which method makes the writes of a burst durable sooner: a sync for each write, or one shared flush.
 #[derive(Debug, Default)]
 struct Methods {
+    /// The number of the last write, modulo `PERIOD`.
     writes: u32,
     /// How long a write takes until it is durable, in nanoseconds, as a moving average: `alone` for writes that are
     /// durable by themselves, `together` for writes that share a flush. 0 means that there was no such write yet.
@@ -41,12 +42,15 @@ impl Methods {
     fn next_shares_flush(&mut self) -> bool {
         self.writes = (self.writes + 1) % PERIOD;
         if self.writes == TRIAL.end {
-            self.alone_is_quicker = self.alone > 0 && self.alone + self.alone / 8 < self.together;
+            let is_measured = self.alone > 0;
+            let margin = self.alone / 8;
+            self.alone_is_quicker = is_measured && self.alone + margin < self.together;
         }
         let is_trial = TRIAL.contains(&self.writes);
         if is_trial { self.alone_is_quicker } else { !self.alone_is_quicker }
     }
 
+    /// Adds a write's time to the moving average of its method. `together`: the write has shared a flush.
     fn took(&mut self, together: bool, time: Duration) {
         let mean = if together { &mut self.together } else { &mut self.alone };
         let time = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX >> 8).max(1);
@@ -89,7 +93,7 @@ impl Commit {
     }
 
     /// Whether the next write should share a flush: it is part of a burst, and a shared flush is the quicker method.
-    pub fn joins_others(&mut self) -> bool {
+    pub fn next_write_shares_flush(&mut self) -> bool {
         let many = self.writing + self.waiting.len() + self.covered.len() >= BURST;
         self.burst = if many { BURST_TAIL } else { self.burst.saturating_sub(1) };
         if self.burst == 0 {
@@ -139,7 +143,7 @@ impl Commit {
 
     /// Whether the next flush waits only for writes in flight to end.
     #[must_use]
-    pub fn lets_writes_go_first(&self) -> bool {
+    pub fn is_flush_delayed(&self) -> bool {
         !self.flushing && !self.waiting.is_empty()
     }
 
@@ -162,7 +166,7 @@ mod tests {
     fn ended(commit: &mut Commit, failed: bool) -> Vec<u32> {
         let mut flushed = Vec::new();
         let more = commit.end(failed, |request| flushed.push(request));
-        assert_eq!(more, commit.lets_writes_go_first());
+        assert_eq!(more, commit.is_flush_delayed());
         flushed
     }
 
@@ -199,12 +203,12 @@ mod tests {
         commit.write_ended();
         assert!(commit.add(1));
         for _ in 0..2 {
-            assert!(!commit.begin() && commit.lets_writes_go_first());
+            assert!(!commit.begin() && commit.is_flush_delayed());
             // Whenever a write ends, a new one begins. So four writes are always under way.
             commit.write_ended();
             commit.write_began();
         }
-        assert!(commit.begin() && !commit.lets_writes_go_first());
+        assert!(commit.begin() && !commit.is_flush_delayed());
     }
 
     #[test]
@@ -213,7 +217,7 @@ mod tests {
         (0..BURST).for_each(|_| commit.write_began());
         let mut run = |alone: u64, together: u64| {
             let flushed = (0..PERIOD).filter(|_| {
-                let flushed = commit.joins_others();
+                let flushed = commit.next_write_shares_flush();
                 commit.took(flushed, Duration::from_micros(if flushed { together } else { alone }));
                 flushed
             });
@@ -232,10 +236,10 @@ mod tests {
     fn a_burst_goes_on_for_a_number_of_writes() {
         let mut commit = Commit::new(8);
         (1..BURST).for_each(|_| commit.write_began());
-        assert!(!commit.joins_others());
+        assert!(!commit.next_write_shares_flush());
         commit.write_began();
-        assert!(commit.joins_others());
+        assert!(commit.next_write_shares_flush());
         (0..BURST).for_each(|_| commit.write_ended());
-        assert_eq!((0..2 * BURST_TAIL).take_while(|_| commit.joins_others()).count(), BURST_TAIL - 1);
+        assert_eq!((0..2 * BURST_TAIL).take_while(|_| commit.next_write_shares_flush()).count(), BURST_TAIL - 1);
     }
 }

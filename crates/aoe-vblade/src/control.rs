@@ -1,5 +1,7 @@
-//! The control socket: its connections, and the requests and answers as lines. Only its owner may open it (mode 0600),
-//! because its clients can change what the target does.
+//! The control socket: a Unix socket on which local programs, such as fence_aoemask and aoe-stat, query the target and
+//! deny or admit hosts. This file accepts their connections and passes requests and answers, one line each.
+//!
+//! Only its owner may open the socket (mode 0600), because its clients can change what the target does.
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
@@ -34,6 +36,7 @@ pub struct Control {
     /// next client and close that connection at once.
     spare: Option<UnixListener>,
     connections: Vec<Connection>,
+    /// The id of the newest connection. Ids begin at 1.
     next: u64,
 }
 

@@ -1,4 +1,7 @@
-//! Hosts that are denied every export of a table, including the exports that a later table adds.
+//! The list of hosts that are denied every export, for example because they were fenced.
+//!
+//! Each export has its own list of denied hosts. This list is needed besides, so that a denial also applies to exports
+//! that are added to the table of exports later.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +14,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeniedEverywhere {
+    /// For each denied Ethernet address, the exports (such as `e7.3`) that are exceptions.
     denied: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -51,8 +55,12 @@ impl DeniedEverywhere {
     /// # Errors
     /// An entry is not an Ethernet address.
     pub fn checked(self) -> Result<Self, BadMac> {
-        let entry = |(mac, admitted): (String, _)| Ok((mac.parse::<Mac>()?.to_string(), admitted));
-        Ok(Self { denied: self.denied.into_iter().map(entry).collect::<Result<_, BadMac>>()? })
+        let mut denied = BTreeMap::new();
+        for (text, admitted) in self.denied {
+            let mac: Mac = text.parse()?;
+            denied.insert(mac.to_string(), admitted);
+        }
+        Ok(Self { denied })
     }
 }
 

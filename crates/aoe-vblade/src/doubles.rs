@@ -1,4 +1,6 @@
-//! Remembers other targets that answer from an export's address. Linux would use all of them as paths to one disk.
+//! Remembers an export's **doubles**: other targets that answer from the same AoE address. Linux uses all targets at an
+//! address as paths to one disk, so a double with a different disk corrupts data.
+//!
 //! There is no I/O and no clock here; [`crate::serve`] receives the answers and asks which disk each target has.
 
 use std::time::{Duration, Instant};
@@ -61,7 +63,7 @@ pub struct Doubles(Vec<Double>);
 
 impl Doubles {
     /// Notes an answer of another target. Returns true if that target has to be asked which disk it has.
-    pub fn hear(&mut self, mac: Mac, interface: InterfaceId, now: Instant) -> bool {
+    pub fn note_answer(&mut self, mac: Mac, interface: InterfaceId, now: Instant) -> bool {
         if let Some(known) = self.0.iter_mut().find(|known| known.mac == mac) {
             known.interface = interface;
             known.since_last_answer = Stopwatch::start(now);
@@ -76,7 +78,7 @@ impl Doubles {
     }
 
     /// Records whether another target has the same disk. Returns true when its disk is first found to differ.
-    pub fn judge(&mut self, mac: Mac, same: bool) -> bool {
+    pub fn record_comparison(&mut self, mac: Mac, same: bool) -> bool {
         let Some(known) = self.0.iter_mut().find(|known| known.mac == mac) else { return false };
         let is_news = !same && known.same != Some(false);
         known.same = Some(same);
@@ -84,7 +86,7 @@ impl Doubles {
     }
 
     /// Returns the targets that have not identified their disk in time. From now on their disks count as different.
-    pub fn settle(&mut self, now: Instant) -> Vec<Mac> {
+    pub fn expire_unidentified(&mut self, now: Instant) -> Vec<Mac> {
         let mut late = Vec::new();
         for known in self.0.iter_mut().filter(|known| known.same.is_none()) {
             let waited = known.since_first_answer.advance(now, IDENTIFY_RETRY_DELAY);
@@ -111,7 +113,7 @@ impl Doubles {
     }
 
     /// The targets whose disk differs from the disk of our export.
-    pub fn others(&self) -> impl Iterator<Item = &Double> {
+    pub fn with_other_disk(&self) -> impl Iterator<Item = &Double> {
         self.0.iter().filter(|known| known.same == Some(false))
     }
 }
@@ -126,48 +128,49 @@ mod tests {
     fn another_disk_is_new_once_until_it_is_gone() {
         let mut doubles = Doubles::default();
         let start = Instant::now();
-        assert!(doubles.hear(ONE, 0.into(), start) && doubles.hear(ONE, 1.into(), start));
-        assert!(!doubles.judge(ONE, true) && !doubles.hear(ONE, 0.into(), start));
-        assert_eq!(doubles.others().count(), 0);
-        assert!(doubles.judge(ONE, false) && !doubles.judge(ONE, false));
-        assert_eq!(doubles.others().count(), 1);
+        assert!(doubles.note_answer(ONE, 0.into(), start) && doubles.note_answer(ONE, 1.into(), start));
+        assert!(!doubles.record_comparison(ONE, true) && !doubles.note_answer(ONE, 0.into(), start));
+        assert_eq!(doubles.with_other_disk().count(), 0);
+        assert!(doubles.record_comparison(ONE, false) && !doubles.record_comparison(ONE, false));
+        assert_eq!(doubles.with_other_disk().count(), 1);
         for round in 1..=3 {
             assert!(doubles.forget(start + round * PROBE_INTERVAL).is_empty());
         }
         assert_eq!(doubles.forget(start + SILENCE_TIMEOUT), [ONE]);
-        assert!(!doubles.judge(ONE, false), "no such target");
+        assert!(!doubles.record_comparison(ONE, false), "no such target");
     }
 
     #[test]
     fn a_target_that_does_not_say_which_disk_it_has_has_another() {
         let mut doubles = Doubles::default();
         let start = Instant::now();
-        doubles.hear(ONE, 0.into(), start);
+        doubles.note_answer(ONE, 0.into(), start);
         for retry in 1..=4 {
-            assert!(doubles.settle(start + retry * IDENTIFY_RETRY_DELAY).is_empty());
+            assert!(doubles.expire_unidentified(start + retry * IDENTIFY_RETRY_DELAY).is_empty());
         }
-        assert_eq!((doubles.settle(start + IDENTIFY_TIMEOUT), doubles.unknown().count()), (vec![ONE], 0));
-        assert!(doubles.settle(start + IDENTIFY_TIMEOUT).is_empty());
+        assert_eq!((doubles.expire_unidentified(start + IDENTIFY_TIMEOUT), doubles.unknown().count()), (vec![ONE], 0));
+        assert!(doubles.expire_unidentified(start + IDENTIFY_TIMEOUT).is_empty());
     }
 
     #[test]
     fn a_hold_up_of_this_process_is_no_silence_of_another_target() {
         let mut doubles = Doubles::default();
         let start = Instant::now();
-        doubles.hear(ONE, 0.into(), start);
-        assert!(doubles.settle(start + 10 * IDENTIFY_TIMEOUT).is_empty(), "its answer may be unread");
-        assert_eq!((doubles.unknown().count(), doubles.others().count()), (1, 0));
+        doubles.note_answer(ONE, 0.into(), start);
+        assert!(doubles.expire_unidentified(start + 10 * IDENTIFY_TIMEOUT).is_empty(), "its answer may be unread");
+        assert_eq!((doubles.unknown().count(), doubles.with_other_disk().count()), (1, 0));
 
-        doubles.judge(ONE, false);
+        doubles.record_comparison(ONE, false);
         assert!(doubles.forget(start + 10 * SILENCE_TIMEOUT).is_empty(), "it was not asked");
-        assert_eq!(doubles.others().count(), 1);
+        assert_eq!(doubles.with_other_disk().count(), 1);
     }
 
     #[test]
     fn forged_addresses_take_bounded_memory() {
         let mut doubles = Doubles::default();
         let start = Instant::now();
-        let asked = (0..=255).filter(|number| doubles.hear(Mac([2, 0, 0, 0, 0, *number]), 0.into(), start)).count();
+        let asked =
+            (0..=255).filter(|number| doubles.note_answer(Mac([2, 0, 0, 0, 0, *number]), 0.into(), start)).count();
         assert_eq!((asked, doubles.0.len()), (MAX_DOUBLES, MAX_DOUBLES));
     }
 }

@@ -1,4 +1,5 @@
-//! One exported disk.
+//! An export: one file or block device that is served at one AoE address. This file ties together all that belongs to
+//! it: the protocol state, the open disk, the ordering and flushing of its requests, and its counters.
 
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
@@ -61,7 +62,7 @@ pub struct Export {
     interfaces: Vec<InterfaceId>,
     leaving: bool,
     last_progress: Instant,
-    last_complaint: Option<Instant>,
+    last_error_logged: Option<Instant>,
 }
 
 impl Export {
@@ -98,7 +99,7 @@ impl Export {
             interfaces: Vec::new(),
             leaving: false,
             last_progress: Instant::now(),
-            last_complaint: None,
+            last_error_logged: None,
         })
     }
 
@@ -184,11 +185,11 @@ impl Export {
     /// reports from now on that it is failing.
     pub fn report_failure(&mut self, what: &str, extent: Option<Extent>, error: &io::Error) -> Failure {
         self.counters.disk_errors += 1;
-        if is_of_the_disk(error) {
+        if is_disk_fault(error) {
             self.target.set_failing(true);
         }
-        if self.last_complaint.is_none_or(|last| last.elapsed() >= ERROR_LOG_INTERVAL) {
-            self.last_complaint = Some(Instant::now());
+        if self.last_error_logged.is_none_or(|last| last.elapsed() >= ERROR_LOG_INTERVAL) {
+            self.last_error_logged = Some(Instant::now());
             let address = self.target.address();
             let errors = self.counters.disk_errors;
             let place = extent.map_or(String::new(), |at| format!(" of {} sectors at {}", at.sectors, at.first));
@@ -201,7 +202,7 @@ impl Export {
 /// Whether the disk itself has caused an error. Linux's block layer uses these errno values for media errors, device
 /// errors, checksum errors, and a device that is gone. Other errors are not the disk's fault: a full file system, a
 /// lack of memory, a path that is down.
-fn is_of_the_disk(error: &io::Error) -> bool {
+fn is_disk_fault(error: &io::Error) -> bool {
     let errno = error.raw_os_error().map(Errno::from_raw);
     matches!(errno, Some(Errno::EIO | Errno::ENODATA | Errno::EREMOTEIO | Errno::EILSEQ | Errno::ENODEV | Errno::ENXIO))
 }
@@ -216,8 +217,8 @@ fn disk_id(options: &ExportOptions, store: &Store) -> anyhow::Result<DiskId> {
     // If there is no boot id, a random number replaces it, so that no disk of another host gets the same id.
     let boot = fs::read("/proc/sys/kernel/random/boot_id");
     let boot = boot.unwrap_or_else(|_| RandomState::new().hash_one(0).to_le_bytes().to_vec());
-    let place = store.place()?.map(u64::to_le_bytes);
-    Ok(DiskId::of(&[&boot, &place[0], &place[1], &offset]))
+    let [device, inode] = store.place()?.map(u64::to_le_bytes);
+    Ok(DiskId::of(&[&boot, &device, &inode, &offset]))
 }
 
 /// The disk as hosts see it. The serial number is the address and this host's name, as with vblade.
@@ -245,13 +246,13 @@ mod tests {
 
     #[test]
     fn a_disk_fails_by_its_own_errors_only() {
-        let is_of_the_disk = |errno: Errno| is_of_the_disk(&errno.into());
+        let is_disk_fault = |errno: Errno| is_disk_fault(&errno.into());
         for errno in [Errno::EIO, Errno::ENODATA, Errno::EREMOTEIO, Errno::EILSEQ, Errno::ENODEV, Errno::ENXIO] {
-            assert!(is_of_the_disk(errno), "{errno}");
+            assert!(is_disk_fault(errno), "{errno}");
         }
         for errno in [Errno::ENOSPC, Errno::EDQUOT, Errno::ENOMEM, Errno::EAGAIN, Errno::ENOLINK, Errno::EFBIG] {
-            assert!(!is_of_the_disk(errno), "{errno}");
+            assert!(!is_disk_fault(errno), "{errno}");
         }
-        assert!(!super::is_of_the_disk(&io::ErrorKind::UnexpectedEof.into()), "a file that was cut short");
+        assert!(!super::is_disk_fault(&io::ErrorKind::UnexpectedEof.into()), "a file that was cut short");
     }
 }

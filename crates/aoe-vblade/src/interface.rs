@@ -17,7 +17,7 @@ use crate::slots::{Slots, id};
 mod filter;
 mod send;
 
-use filter::{ABOUT_ADDRESSES, filter};
+use filter::{PROBE_FILTER, filter};
 
 /// The small and the large size of the receive ring, in frames: enough for two and for eight hosts that each fill a
 /// target's queue. The ring is locked memory, so with jumbo frames it stays small until it has overflowed.
@@ -56,6 +56,7 @@ pub struct Interface {
     was_down: bool,
     /// The sum of the buffer counts (`-b`) of all targets on this interface, including targets that were removed.
     buffers: usize,
+    /// Reusable memory for sending several frames with one system call.
     batch: Batch,
     /// Sent frames bypass the queueing discipline.
     bypasses: bool,
@@ -106,7 +107,7 @@ impl Interface {
         let named = |error: io::Error| anyhow::Error::msg(format!("{name}: {}", nines_cli::cause(&error)));
         let link = Link::named(name).map_err(named)?;
         let socket = PacketSocket::open(ETHERTYPE, &filter(only)).map_err(named)?;
-        let probes = PacketSocket::open(ETHERTYPE, &ABOUT_ADDRESSES).map_err(named)?;
+        let probes = PacketSocket::open(ETHERTYPE, &PROBE_FILTER).map_err(named)?;
         // If the kernel refuses the bypass, frames go through the queueing discipline, which is slower.
         let bypasses = socket.bypass_queue(true).is_ok();
         let mut interface = Self {
@@ -224,10 +225,8 @@ impl Interface {
     pub fn receive(&mut self, bytes: &mut [u8]) -> Option<usize> {
         let Some(ring) = &mut self.ring else { return self.socket.receive(bytes).ok() };
         let length = ring.take(bytes);
-        if length.is_none()
-            && self.ring_frames < LARGE_RING_FRAMES
-            && (ring.has_overflowed() || self.traffic.dropped > 0)
-        {
+        let may_enlarge = length.is_none() && self.ring_frames < LARGE_RING_FRAMES;
+        if may_enlarge && (ring.has_overflowed() || self.traffic.dropped > 0) {
             self.enlarge_ring();
         }
         length

@@ -24,7 +24,8 @@ use nines_sys::file::replace;
 use crate::args::ExportOptions;
 use crate::store::Head;
 
-/// Time between two reads of the labels: `READ_INTERVAL`, or `READ_INTERVAL_PER_EXPORT` times the number of exports if that is longer.
+/// Time between two reads of the labels: `READ_INTERVAL`, or `READ_INTERVAL_PER_EXPORT` times the number of exports if
+/// that is longer.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 const READ_INTERVAL_PER_EXPORT: Duration = Duration::from_millis(20);
 /// How long an address stays unserved before a new disk is served there. Hosts that keep the old disk open with
@@ -48,20 +49,23 @@ pub struct OtherDisk(Refused);
     "the new disk is served after {} seconds of silence on this address, so that the hosts give up the former disk",
     REPLACEMENT_DELAY.as_secs()
 )]
+/// `--replaces` allows the new disk, but the pause of `REPLACEMENT_DELAY` is not over. Contains the end of the pause.
 pub struct TooEarly(pub Instant);
 
+/// Checks each export's disk against the label that its address had, and controls the thread that reads the labels.
 #[derive(Debug)]
 pub struct Labels {
-    memory: Arc<Memory>,
+    known: Arc<KnownLabels>,
     /// Tells the label thread to read the labels now; it confirms on the channel that is sent. `None`: not started.
     requests: Option<Sender<Sender<()>>>,
     refused: BTreeMap<Address, Refused>,
     /// For each address with a different disk than before, the time when that disk was first refused.
-    silent: BTreeMap<Address, Instant>,
+    first_refused: BTreeMap<Address, Instant>,
 }
 
+/// The last known label of each address. The event loop and the label thread share it.
 #[derive(Debug)]
-struct Memory {
+struct KnownLabels {
     /// The folder of `--state`.
     folder: Option<PathBuf>,
     slots: Mutex<BTreeMap<Address, Slot>>,
@@ -81,8 +85,8 @@ impl Labels {
     /// Saves the labels in `folder`. Without a folder, they are forgotten when the process ends.
     #[must_use]
     pub fn new(folder: Option<PathBuf>) -> Self {
-        let memory = Arc::new(Memory { folder, slots: Mutex::default() });
-        Self { memory, requests: None, refused: BTreeMap::new(), silent: BTreeMap::new() }
+        let known = Arc::new(KnownLabels { folder, slots: Mutex::default() });
+        Self { known, requests: None, refused: BTreeMap::new(), first_refused: BTreeMap::new() }
     }
 
     /// Starts the thread that reads the labels. The thread ends when `self` is dropped.
@@ -90,9 +94,9 @@ impl Labels {
     /// # Errors
     /// The kernel refuses threads.
     pub fn launch(&mut self) -> io::Result<()> {
-        let memory = Arc::clone(&self.memory);
+        let known = Arc::clone(&self.known);
         let (requests, asked) = mpsc::channel();
-        thread::Builder::new().name("labels".into()).spawn(move || memory.follow(&asked))?;
+        thread::Builder::new().name("labels".into()).spawn(move || known.follow(&asked))?;
         self.requests = Some(requests);
         // Wait until the thread runs: the sandbox would refuse the system calls of a starting thread.
         self.read_now();
@@ -115,12 +119,13 @@ impl Labels {
     pub fn check(&mut self, options: &ExportOptions, disk: &Head, now: Instant) -> anyhow::Result<()> {
         let address = options.address;
         let path = options.opening.path.display().to_string();
-        let Some(expected) = self.memory.recall(address)? else { return Ok(()) };
+        let Some(expected) = self.known.recall(address)? else { return Ok(()) };
         let found = disk.identity().with_context(|| format!("{path}: cannot read the LVM label"))?;
         if expected.is(found) {
             return Ok(());
         }
-        let until = *self.silent.entry(address).or_insert(now) + REPLACEMENT_DELAY;
+        let first_refused = *self.first_refused.entry(address).or_insert(now);
+        let until = first_refused + REPLACEMENT_DELAY;
         if options.replaces == Some(expected) {
             return if now < until { Err(TooEarly(until).into()) } else { Ok(()) };
         }
@@ -133,10 +138,10 @@ impl Labels {
 
     /// Records that `disk` is served at `address` from now on, so that the label thread reads its label.
     pub fn serve(&mut self, address: Address, disk: &Arc<Head>) {
-        self.silent.remove(&address);
+        self.first_refused.remove(&address);
         // Ignoring the error is safe: with an unreadable file, `check` has already refused the export.
-        let identity = self.memory.recall(address).unwrap_or_default();
-        let mut slots = self.memory.slots();
+        let identity = self.known.recall(address).unwrap_or_default();
+        let mut slots = self.known.slots();
         let slot = slots.entry(address).or_insert(Slot { identity, ..Slot::default() });
         slot.disk = Arc::downgrade(disk);
     }
@@ -151,7 +156,7 @@ impl Labels {
     }
 }
 
-impl Memory {
+impl KnownLabels {
     fn slots(&self) -> MutexGuard<'_, BTreeMap<Address, Slot>> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -161,6 +166,7 @@ impl Memory {
         Some(self.folder.as_ref()?.join(format!("{address}.pv")))
     }
 
+    /// The physical volume that an address had, from this process or from its file. `None`: no label is known.
     fn recall(&self, address: Address) -> anyhow::Result<Option<Identity>> {
         if let Some(slot) = self.slots().get(&address) {
             return Ok(slot.identity);
@@ -174,6 +180,7 @@ impl Memory {
             .with_context(|| format!("cannot read this state file; remove it to start afresh: {}", file.display()))
     }
 
+    /// The label thread: reads all labels periodically and on request, until the channel is closed.
     fn follow(&self, asked: &Receiver<Sender<()>>) {
         loop {
             let count = u32::try_from(self.slots().len()).unwrap_or(u32::MAX);
@@ -194,6 +201,8 @@ impl Memory {
         }
     }
 
+    /// Records the label that was read from `disk`, and saves it if it has changed. Does nothing if the address has got
+    /// another disk in the meantime.
     fn note(&self, address: Address, disk: &Weak<Head>, identity: Option<Identity>) {
         let mut slots = self.slots();
         let Some(slot) = slots.get_mut(&address).filter(|slot| slot.disk.ptr_eq(disk)) else { return };

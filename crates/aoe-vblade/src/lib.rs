@@ -32,7 +32,7 @@ use std::path::Path;
 
 use nines_cli::{Exit, log};
 
-use args::{HELP, Invocation, USAGE, Wrong};
+use args::{HELP, Invocation, USAGE, UsageError};
 
 /// The program. Its exit status is 1 for every error, as with vblade.
 ///
@@ -52,7 +52,7 @@ pub fn main() -> anyhow::Result<Exit> {
                 return Ok(Exit::Code(1));
             }
         }
-        Err(Wrong(message)) => {
+        Err(UsageError(message)) => {
             if let Some(message) = message {
                 log(format_args!("{message}"));
             }

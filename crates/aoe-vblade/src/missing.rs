@@ -46,20 +46,22 @@ fn is_without_medium(path: &Path) -> bool {
 
 /// Decides when to log again that something is missing. A mistyped name would otherwise cause a silent, endless wait.
 #[derive(Debug)]
-pub struct Reminder(Instant);
+pub struct Reminder {
+    due: Instant,
+}
 
 impl Default for Reminder {
     fn default() -> Self {
-        Self(Instant::now() + FIRST_REMINDER_DELAY)
+        Self { due: Instant::now() + FIRST_REMINDER_DELAY }
     }
 }
 
 impl Reminder {
     /// Whether a reminder is due now. If so, the next one is due an hour later.
     pub fn is_due(&mut self, now: Instant) -> bool {
-        let is_due = now >= self.0;
+        let is_due = now >= self.due;
         if is_due {
-            self.0 = now + REMINDER_INTERVAL;
+            self.due = now + REMINDER_INTERVAL;
         }
         is_due
     }

@@ -1,5 +1,5 @@
-//! Which requests may run at the same time. Requests that overlap run in the order they arrived, unless both only read.
-//! All others run at once.
+//! Decides which disk requests may run at the same time. Requests that overlap run in the order they arrived, unless
+//! both only read. All others run at once.
 //!
 //! An initiator that gets no answer in time retransmits its request with a new tag, and ignores the answer to the
 //! original. Without ordering, a slow original write could complete late and overwrite newer data.
@@ -13,6 +13,7 @@ pub enum Access {
     Write,
 }
 
+/// A request that runs or waits, with the sectors that it touches.
 #[derive(Debug, Clone, Copy)]
 struct Entry {
     request: u32,
@@ -29,7 +30,14 @@ struct Entry {
 impl Entry {
     fn conflicts(&self, other: &Self) -> bool {
         let both_read = self.access == Access::Read && other.access == Access::Read;
-        !both_read && self.first < other.end && other.first < self.end
+        let overlaps = self.first < other.end && other.first < self.end;
+        overlaps && !both_read
+    }
+
+    /// Whether both entries are the same request of the same client, sent twice.
+    fn is_copy_of(&self, other: &Self) -> bool {
+        let has_same_sectors = self.first == other.first && self.end == other.end;
+        has_same_sectors && self.access == other.access && self.client == other.client
     }
 }
 
@@ -67,13 +75,14 @@ impl Order {
         self.entries.is_empty()
     }
 
+    /// Appends a new request, and finds out whether it has to wait for earlier ones.
     pub fn add(&mut self, request: u32, sectors: &Range<u64>, access: Access, client: u16) -> Admission {
         let Range { start: first, end } = *sectors;
         let mut new = Entry { request, first, end, access, client, behind: 0 };
         let mut repeats = false;
         for entry in &self.entries {
             new.behind += u32::from(entry.conflicts(&new));
-            repeats |= (entry.first, entry.end, entry.access, entry.client) == (first, end, access, client);
+            repeats |= new.is_copy_of(entry);
         }
         self.entries.push(new);
         Admission { runs: new.behind == 0, repeats }

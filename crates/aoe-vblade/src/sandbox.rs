@@ -1,4 +1,6 @@
-//! The sandbox: once a target has opened everything, it drops the rights that it no longer needs.
+//! The sandbox: once a target has opened everything, it drops the rights that it no longer needs. This limits the harm
+//! that an attacker on the network could do. This file lists the paths that each option still needs;
+//! [`nines_sys::sandbox`] enforces the list.
 
 use std::path::{Path, PathBuf};
 
@@ -8,14 +10,16 @@ use nines_sys::sandbox::{Needs, confine, seal};
 
 /// The rights that the target keeps.
 #[derive(Debug, Clone)]
-pub struct Sandbox(Needs);
+pub struct Sandbox {
+    needs: Needs,
+}
 
 impl Default for Sandbox {
     /// The rights for a single export. Its disk and its interfaces are already open, so the target needs only the files
     /// that it reads to measure the disk again.
     fn default() -> Self {
         let read = ["/sys", "/proc/self", "/proc/swaps"].map(PathBuf::from).to_vec();
-        Self(Needs { read, ..Needs::default() })
+        Self { needs: Needs { read, ..Needs::default() } }
     }
 }
 
@@ -24,16 +28,17 @@ impl Sandbox {
     /// are devices, or files in the folder of one of these exports.
     #[must_use]
     pub fn with_table<'p>(mut self, table: &Path, exports: impl IntoIterator<Item = &'p Path>) -> Self {
-        self.0.more = true;
-        self.0.read.push(folder_of(table));
-        self.0.read.extend(["/proc", "/dev"].map(PathBuf::from));
-        self.0.write.push("/dev".into());
+        // A new export may need packet sockets on further interfaces.
+        self.needs.more = true;
+        self.needs.read.push(folder_of(table));
+        self.needs.read.extend(["/proc", "/dev"].map(PathBuf::from));
+        self.needs.write.push("/dev".into());
         // Interfaces that are opened later need to create their lock files in this folder.
-        self.0.keep.push(FOLDER.into());
+        self.needs.keep.push(FOLDER.into());
         for export in exports {
             let folder = folder_of(export);
-            if !self.0.write.contains(&folder) {
-                self.0.write.push(folder);
+            if !self.needs.write.contains(&folder) {
+                self.needs.write.push(folder);
             }
         }
         self
@@ -42,27 +47,27 @@ impl Sandbox {
     /// For `--state`: files in this folder can be written.
     #[must_use]
     pub fn with_state(mut self, folder: &Path) -> Self {
-        self.0.keep.push(folder.to_owned());
+        self.needs.keep.push(folder.to_owned());
         self
     }
 
     /// For `--control`: the target can remove its socket when it exits.
     #[must_use]
     pub fn with_control(mut self, socket: &Path) -> Self {
-        self.0.clear.push(folder_of(socket));
+        self.needs.clear.push(folder_of(socket));
         self
     }
 
     /// Drops capabilities and access to the file system, for this thread and the threads that it starts later.
     pub fn confine(&self) {
-        for missing in confine(&self.0) {
+        for missing in confine(&self.needs) {
             log(format_args!("sandbox: {missing}"));
         }
     }
 
     /// Forbids the system calls that a target does not use once it serves.
     pub fn seal(&self) {
-        if let Err(missing) = seal(&self.0) {
+        if let Err(missing) = seal(&self.needs) {
             log(format_args!("sandbox: {missing}"));
         }
     }
@@ -97,11 +102,11 @@ mod tests {
 
     #[test]
     fn only_a_table_needs_more_than_what_is_open() {
-        let Sandbox(needs) = Sandbox::default().with_state(Path::new("/s")).with_control(Path::new("/c/x.sock"));
+        let Sandbox { needs } = Sandbox::default().with_state(Path::new("/s")).with_control(Path::new("/c/x.sock"));
         assert!(!needs.more && needs.write.is_empty());
         assert_eq!((needs.keep, needs.clear), (vec!["/s".into()], vec!["/c".into()]));
         let exports = ["/nonexistent/a", "/nonexistent/b", "/dev/null"].map(Path::new);
-        let Sandbox(needs) = Sandbox::default().with_table(Path::new("/nonexistent/table"), exports);
+        let Sandbox { needs } = Sandbox::default().with_table(Path::new("/nonexistent/table"), exports);
         assert!(needs.more);
         assert_eq!(needs.write, ["/dev", "/nonexistent"].map(PathBuf::from));
     }

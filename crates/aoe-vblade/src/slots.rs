@@ -1,4 +1,5 @@
-//! Lists whose entries keep their ids while other entries come and go.
+//! A list whose entries keep their ids while other entries come and go, like a slab. Requests in flight refer to their
+//! export and their interface by such ids.
 
 use std::marker::PhantomData;
 use std::ops::{Index, IndexMut};

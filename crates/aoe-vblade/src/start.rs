@@ -35,6 +35,13 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
 /// disk, and udev then examines it.
 const CLAIM_RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// How a step of the startup has ended, if it has not failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Startup {
+    Complete,
+    EndedBySignal,
+}
+
 /// Starts the target, and serves until a signal ends the process.
 ///
 /// # Errors
@@ -60,22 +67,20 @@ pub fn serve(options: Options) -> anyhow::Result<()> {
     if let Some(socket) = &process.control {
         sandbox = sandbox.with_control(socket);
     }
-    let sandbox = (!process.no_sandbox).then_some(sandbox);
+    let sandbox = if process.no_sandbox { None } else { Some(sandbox) };
 
-    let setup = Setup {
-        engine: process.engine,
-        control: process.control.as_deref().map(Control::open).transpose()?,
-        state: process.state.as_deref().map(StateFolder::open).transpose()?,
-        buffers: exports.iter().map(|export| usize::from(export.buffers)).sum(),
-        table,
-    };
+    let control = process.control.as_deref().map(Control::open).transpose()?;
+    let state = process.state.as_deref().map(StateFolder::open).transpose()?;
+    let buffers = exports.iter().map(|export| usize::from(export.buffers)).sum();
+    let setup = Setup { engine: process.engine, control, state, table, buffers };
     let mut server = Server::new(setup, &signals)?;
-    // Only the target of a cluster's host has a table and a state. Its pulse must begin before the sandbox closes.
+    // Only the target of a cluster's host has a table and a state. Its pulse is a heartbeat, by which cluster-join
+    // detects a hung event loop. The pulse must begin before the sandbox closes.
     let is_clustered = server.has_table() && process.state.is_some();
     let mut pulse = if is_clustered { Pulse::start("aoe-vblade", None) } else { Pulse::default() };
     match start(&mut server, &exports, sandbox.as_ref(), &signals) {
-        Ok(true) => {}
-        Ok(false) => {
+        Ok(Startup::Complete) => {}
+        Ok(Startup::EndedBySignal) => {
             pulse.end();
             return Ok(());
         }
@@ -101,13 +106,13 @@ pub(crate) fn raise_descriptors() {
     }
 }
 
-/// Prepares everything that is needed to serve. Returns false if a signal has ended the target.
+/// Prepares everything that is needed to serve.
 fn start(
     server: &mut Server,
     exports: &[ExportOptions],
     sandbox: Option<&Sandbox>,
     signals: &SignalFd,
-) -> anyhow::Result<bool> {
+) -> anyhow::Result<Startup> {
     if server.has_table() {
         for export in exports {
             // If one disk of a table cannot be served, the others are served all the same.
@@ -118,8 +123,8 @@ fn start(
         server.claim()?;
     } else {
         for export in exports {
-            if !open(server, export, signals)? {
-                return Ok(false);
+            if open(server, export, signals)? == Startup::EndedBySignal {
+                return Ok(Startup::EndedBySignal);
             }
         }
     }
@@ -139,13 +144,12 @@ fn start(
     if let Some(sandbox) = sandbox {
         sandbox.seal();
     }
-    Ok(true)
+    Ok(Startup::Complete)
 }
 
-/// Opens the single export. If init started the target, waits for a missing disk or interface. Returns false if a
-/// signal has ended the target.
-fn open(server: &mut Server, export: &ExportOptions, signals: &SignalFd) -> anyhow::Result<bool> {
-    let by_init = is_by_init();
+/// Opens the single export. If init started the target, waits for a missing disk or interface.
+fn open(server: &mut Server, export: &ExportOptions, signals: &SignalFd) -> anyhow::Result<Startup> {
+    let by_init = is_started_by_init();
     let address = export.address;
     let mut logged = String::new();
     let mut reminder = Reminder::default();
@@ -159,9 +163,9 @@ fn open(server: &mut Server, export: &ExportOptions, signals: &SignalFd) -> anyh
                 // Keep running, so that the control socket can report why nothing is served.
                 Err(error) if by_init && error.is::<OtherDisk>() => {
                     log(format_args!("{address}: not served until SIGHUP: {error}"));
-                    return Ok(true);
+                    return Ok(Startup::Complete);
                 }
-                other => return other.map(|()| true),
+                other => return other.map(|()| Startup::Complete),
             },
         };
         if obstacle != logged {
@@ -173,8 +177,9 @@ fn open(server: &mut Server, export: &ExportOptions, signals: &SignalFd) -> anyh
                 "{address}: still waiting: {obstacle}; check the names in the line that starts this target"
             ));
         }
-        if await_signal(signals, Some(pause))? {
-            return Ok(false);
+        let must_exit = await_signal(signals, Some(pause))?;
+        if must_exit {
+            return Ok(Startup::EndedBySignal);
         }
     }
 }
@@ -185,14 +190,15 @@ fn open(server: &mut Server, export: &ExportOptions, signals: &SignalFd) -> anyh
 /// # Errors
 /// The error that the start has failed with.
 fn give_up(error: anyhow::Error, signals: &SignalFd) -> anyhow::Result<()> {
-    if !is_by_init() || !error.is::<AddressTaken>() {
+    if !is_started_by_init() || !error.is::<AddressTaken>() {
         return Err(error);
     }
     log(format_args!("{error:#}; not served until SIGHUP"));
-    if await_signal(signals, None)? { Ok(()) } else { Err(error) }
+    let must_exit = await_signal(signals, None)?;
+    if must_exit { Ok(()) } else { Err(error) }
 }
 
-fn is_by_init() -> bool {
+fn is_started_by_init() -> bool {
     getppid().as_raw() == 1
 }
 

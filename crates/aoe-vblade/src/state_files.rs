@@ -1,5 +1,7 @@
-//! `--state DIR`: saves the settings that hosts have made over the network, and the denied hosts. Each export has one
-//! small file. One more file lists the hosts that are denied all exports of a table.
+//! The files in the folder that `--state` names. They keep each export's mask list, reservation, config string and
+//! denied hosts over a restart, so that a fenced host stays locked out.
+//!
+//! Each export has one small JSON file. One more file lists the hosts that are denied all exports of a table.
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind, Write};
@@ -14,12 +16,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::denied::DeniedEverywhere;
-use crate::target::{Kept, Target, Unfit};
+use crate::target::{InvalidState, Kept, Target};
 
 /// The file of the hosts that are denied every export.
 const EVERY_EXPORT: &str = "every.json";
 /// What an administrator can do about an invalid file.
-const AFRESH: &str = "cannot use this state file; remove it to start afresh";
+const INVALID_FILE_ADVICE: &str = "cannot use this state file; remove it to start afresh";
 
 /// The folder that `--state` names.
 #[derive(Debug, Clone)]
@@ -34,6 +36,7 @@ pub struct SavedTarget {
     /// The mask list from the command line or the table at the time of saving. If that list differs at the next start,
     /// the administrator has changed it, and the new list replaces the saved mask list.
     given: Vec<String>,
+    /// The lists and the config string that the target had.
     kept: Kept,
 }
 
@@ -48,7 +51,7 @@ impl SavedTarget {
     ///
     /// # Errors
     /// The saved state is invalid. The target is unchanged then.
-    pub fn restore(&self, target: &mut Target, given: &[Mac]) -> Result<(), Unfit> {
+    pub fn restore(&self, target: &mut Target, given: &[Mac]) -> Result<(), InvalidState> {
         if self.given == texts(given) {
             return target.restore(&self.kept);
         }
@@ -95,7 +98,7 @@ impl StateFolder {
     pub fn restore(&self, target: &mut Target, given: &[Mac]) -> anyhow::Result<()> {
         let file = self.file(target.address());
         let Some(saved) = read::<SavedTarget>(&file)? else { return Ok(()) };
-        saved.restore(target, given).with_context(|| file.display().to_string()).context(AFRESH)?;
+        saved.restore(target, given).with_context(|| file.display().to_string()).context(INVALID_FILE_ADVICE)?;
         if saved.given == texts(given) {
             target.mark_saved();
         } else {
@@ -112,7 +115,7 @@ impl StateFolder {
     pub fn denied(&self) -> anyhow::Result<DeniedEverywhere> {
         let file = self.folder.join(EVERY_EXPORT);
         let list = read::<DeniedEverywhere>(&file)?.unwrap_or_default();
-        list.checked().with_context(|| file.display().to_string()).context(AFRESH)
+        list.checked().with_context(|| file.display().to_string()).context(INVALID_FILE_ADVICE)
     }
 
     /// Saves the hosts that are denied every export.
@@ -148,7 +151,7 @@ fn read<T: DeserializeOwned>(file: &Path) -> anyhow::Result<Option<T>> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         other => other.with_context(what)?,
     };
-    serde_json::from_slice(&bytes).with_context(what).context(AFRESH).map(Some)
+    serde_json::from_slice(&bytes).with_context(what).context(INVALID_FILE_ADVICE).map(Some)
 }
 
 fn texts(list: &[Mac]) -> Vec<String> {

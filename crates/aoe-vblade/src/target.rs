@@ -18,8 +18,8 @@ mod lists;
 mod query;
 mod step;
 
-pub use kept::{Change, Kept, Unfit};
-use lists::most_masked;
+pub use kept::{Change, InvalidState, Kept};
+use lists::max_mask_entries;
 pub use step::{Ignored, Pending, Step};
 
 /// The required size of an answer buffer, in bytes. The longest answer is an ATA read of 255 sectors.
@@ -70,12 +70,16 @@ pub struct Target {
     disk: Disk,
     config: Vec<u8>,
     mask: Vec<Mac>,
+    /// The hosts that have reserved the disk. If there are any, only they may use it.
     reserved: Vec<Mac>,
     /// The denied hosts. The list is sorted, so that each frame needs only a binary search.
     denied: Vec<Mac>,
     network_edits: bool,
+    /// SMART reports that the disk is failing.
     failing: bool,
+    /// The config string or one of the lists has changed since they were last saved.
     changed: bool,
+    /// The last change that has not been logged yet.
     last_change: Option<Change>,
 }
 
@@ -92,7 +96,7 @@ impl Target {
                 mask.push(mac);
             }
         }
-        let most = most_masked(mtu);
+        let most = max_mask_entries(mtu);
         if mask.len() > most {
             return Err(MaskTooLong { given: mask.len(), most });
         }
@@ -241,10 +245,8 @@ impl Target {
         };
         let mut pending = Pending { header, registers, data: 0 };
         let is_harmless = [op::IDENTIFY, op::CHECK_POWER_MODE, op::SMART].contains(&registers.command_status);
-        if !self.reserved.is_empty()
-            && !self.reserved.contains(&request.source)
-            && registers.command_status != op::IDENTIFY
-        {
+        let is_reserved_by_others = !self.reserved.is_empty() && !self.reserved.contains(&request.source);
+        if is_reserved_by_others && registers.command_status != op::IDENTIFY {
             return refuse(header, Code::Reserved, answer);
         }
 
@@ -283,8 +285,8 @@ impl Target {
             Ok(Operation::Flush) => Step::Flush(pending),
             Ok(Operation::Trim(ranges)) => Step::Trim(ranges, pending),
             Ok(Operation::Health) => {
-                [pending.registers.lba[1], pending.registers.lba[2]] =
-                    if self.failing { smart::FAILING } else { smart::KEY };
+                let verdict = if self.failing { smart::FAILING } else { smart::KEY };
+                pending.registers.lba[1..3].copy_from_slice(&verdict);
                 Step::Answer(pending.finish(Ok(()), answer))
             }
             Ok(Operation::Nothing) => Step::Answer(pending.finish(Ok(()), answer)),

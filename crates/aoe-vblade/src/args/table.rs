@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use nines_cli::words;
 
-use super::{ExportOptions, Given, Wrong};
+use super::{ExportOptions, Given, UsageError};
 
 /// The longest table, in bytes. A table with [`MOST`] exports is usually far shorter.
 const LONGEST: u64 = 1 << 20;
@@ -55,7 +55,7 @@ fn parse(text: &str) -> anyhow::Result<Vec<ExportOptions>> {
 
 fn export(words: Vec<OsString>) -> anyhow::Result<ExportOptions> {
     let mut given = Given::default();
-    let described = |Wrong(message): Wrong| {
+    let described = |UsageError(message): UsageError| {
         anyhow::Error::msg(message.unwrap_or_else(|| "expected `shelf slot netif filename' and options".into()))
     };
     let other = given.take(words).map_err(described)?;

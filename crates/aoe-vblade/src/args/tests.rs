@@ -1,6 +1,6 @@
 use super::*;
 
-fn line(text: &str) -> Result<Invocation, Wrong> {
+fn line(text: &str) -> Result<Invocation, UsageError> {
     parse(text.split_whitespace().map(OsString::from))
 }
 

@@ -24,6 +24,7 @@ pub struct Ticket {
 /// A request, or the reason why a line is not a valid one.
 pub type Received = (Ticket, Result<Request, String>);
 
+/// One client of the control socket, with its unparsed input and its unsent answers.
 #[derive(Debug)]
 pub(super) struct Connection {
     number: u64,

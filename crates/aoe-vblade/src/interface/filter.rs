@@ -1,18 +1,30 @@
-//! BPF filters that select the frames for the sockets of an interface.
+//! Classic BPF filters, with which the kernel selects the frames for the two packet sockets of an interface.
+//!
+//! A jump such as `IfEqual(value, yes, no)` skips `yes` instructions if the test is true, and `no` otherwise.
 
 use nines_proto::aoe::{Address, ETHERTYPE, Flags, Shelf, Slot};
 use nines_sys::packet::{Instruction, OTHER_HOST};
 
+// The offsets of the header's fields in an AoE frame.
+const ETHERTYPE_AT: u32 = 12;
+const FLAGS_AT: u32 = 14;
+const SHELF_AT: u32 = 16;
+const SLOT_AT: u32 = 18;
+const COMMAND_AT: u32 = 19;
+const TAG_AT: u32 = 20;
+/// The number of the AoE command for config messages.
+const CONFIG_COMMAND: u32 = 1;
+
 /// The filter of the probe socket, which detects address conflicts. It accepts all config messages, and answers whose
 /// tag has bit 31 set. Such answers are for user programs, and Linux's driver ignores them.
-pub(super) const ABOUT_ADDRESSES: [Instruction; 10] = [
+pub(super) const PROBE_FILTER: [Instruction; 10] = [
     Instruction::LoadPacketType,
     Instruction::IfEqual(OTHER_HOST, 7, 0),
-    Instruction::Load8(19),
-    Instruction::IfEqual(1, 4, 0),
-    Instruction::Load8(14),
+    Instruction::Load8(COMMAND_AT),
+    Instruction::IfEqual(CONFIG_COMMAND, 4, 0),
+    Instruction::Load8(FLAGS_AT),
     Instruction::IfAnyBit(Flags::RESPONSE.0 as u32, 0, 3),
-    Instruction::Load8(20),
+    Instruction::Load8(TAG_AT),
     Instruction::IfAnyBit(0x80, 0, 1),
     Instruction::Accept,
     Instruction::Refuse,
@@ -27,9 +39,9 @@ pub(super) fn filter(only: Option<Address>) -> Vec<Instruction> {
         return vec![
             LoadPacketType,
             IfEqual(OTHER_HOST, 5, 0),
-            Load16(12),
+            Load16(ETHERTYPE_AT),
             IfEqual(u32::from(ETHERTYPE), 0, 3),
-            Load8(14),
+            Load8(FLAGS_AT),
             IfAnyBit(u32::from(Flags::RESPONSE.0), 1, 0),
             Accept,
             Refuse,
@@ -38,14 +50,14 @@ pub(super) fn filter(only: Option<Address>) -> Vec<Instruction> {
     vec![
         LoadPacketType,
         IfEqual(OTHER_HOST, 11, 0),
-        Load16(12),
+        Load16(ETHERTYPE_AT),
         IfEqual(u32::from(ETHERTYPE), 0, 9),
-        Load8(14),
+        Load8(FLAGS_AT),
         IfAnyBit(u32::from(Flags::RESPONSE.0), 7, 0),
-        Load16(16),
+        Load16(SHELF_AT),
         IfEqual(u32::from(shelf.0), 1, 0),
         IfEqual(u32::from(Shelf::ALL.0), 0, 4),
-        Load8(18),
+        Load8(SLOT_AT),
         IfEqual(u32::from(slot.0), 1, 0),
         IfEqual(u32::from(Slot::ALL.0), 0, 1),
         Accept,
@@ -97,12 +109,8 @@ mod tests {
             (0x10, 0, 0x80, false),
             (0x10, 0, 0, false),
         ] {
-            assert_eq!(
-                accepts(&ABOUT_ADDRESSES, &frame(flags, command, tag), 0),
-                wanted,
-                "{flags:x} {command} {tag:x}"
-            );
-            assert!(!accepts(&ABOUT_ADDRESSES, &frame(flags, command, tag), OTHER_HOST));
+            assert_eq!(accepts(&PROBE_FILTER, &frame(flags, command, tag), 0), wanted, "{flags:x} {command} {tag:x}");
+            assert!(!accepts(&PROBE_FILTER, &frame(flags, command, tag), OTHER_HOST));
         }
     }
 

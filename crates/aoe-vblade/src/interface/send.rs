@@ -1,4 +1,4 @@
-//! Sends frames over an interface.
+//! Sends frames over an interface, and handles a full queue or a link that was down without ending the event loop.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use super::Interface;
 const SEND_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Interface {
-    /// Sends these frames, each with its length. A frame that the interface refuses is dropped: the initiator
-    /// repeats its request.
+    /// Sends `answers`, each given as the index of its buffer in `frames` and its length. A frame that the interface
+    /// refuses is dropped: the initiator repeats its request.
     pub fn send(&mut self, frames: &Frames, answers: &[(usize, usize)]) {
         let mut at = 0;
         let mut has_waited = false;
@@ -68,8 +68,8 @@ impl Interface {
         }
     }
 
-    /// Sends one frame that is not an answer to a request. It takes the socket that does not bypass the filters of tc,
-    /// so it does not leave a sealed host.
+    /// Sends one frame that is not an answer to a request. It takes the socket that does not bypass the filters of tc.
+    /// So the frame does not leave a host that has cut itself off with such filters after losing its lease (a "seal").
     pub fn send_now(&mut self, frame: &[u8]) {
         // The first send after the link was down fails, so try twice.
         match self.probes.send(frame).or_else(|_| self.probes.send(frame)) {

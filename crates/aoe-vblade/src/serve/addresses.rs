@@ -78,8 +78,8 @@ impl AddressWatch {
             // All interfaces are down, so no probe can be sent. The address is probed when one of them comes up.
             return Ok(true);
         }
-        let _ = export.doubles.settle(Instant::now());
-        if let Some(double) = export.doubles.others().next() {
+        let _ = export.doubles.expire_unidentified(Instant::now());
+        if let Some(double) = export.doubles.with_other_disk().next() {
             let interface = interfaces[double.interface].name();
             let address = export.address();
             let message = format!(
@@ -120,10 +120,10 @@ impl AddressWatch {
         if interfaces.iter().any(|(_, own)| own.link().is_some_and(|link| Mac(link.address) == sender)) {
             return;
         }
-        let is_meant = |export: &Export| {
+        let is_selected = |export: &Export| {
             !export.is_leaving() && export.address() == header.address && export.interfaces().contains(&interface)
         };
-        let Some(id) = exports.iter().find(|(_, export)| is_meant(export)).map(|(id, _)| id) else { return };
+        let Some(id) = exports.iter().find(|(_, export)| is_selected(export)).map(|(id, _)| id) else { return };
 
         let is_served = exports.is_served(id);
         let export = &mut exports[id];
@@ -131,7 +131,7 @@ impl AddressWatch {
             Command::Config if header.flags.has(Flags::RESPONSE) => {
                 let now = Instant::now();
                 self.next_check = self.next_check.min(now + IDENTIFY_RETRY_DELAY);
-                let is_disk_unknown = export.doubles.hear(sender, interface, now);
+                let is_disk_unknown = export.doubles.note_answer(sender, interface, now);
                 if is_disk_unknown {
                     ask_for_disks(interfaces, export);
                 }
@@ -141,7 +141,7 @@ impl AddressWatch {
             Command::Config if !is_served => {
                 let claimed = Config::parse(argument).ok().and_then(|query| DiskId::claimed(query.string));
                 if let Some(theirs) = claimed.filter(|theirs| *theirs != export.disk_id()) {
-                    contest(interfaces, export, interface, sender, theirs);
+                    resolve_tie(interfaces, export, interface, sender, theirs);
                 }
             }
             Command::Ata if header.tag == TAG => {
@@ -150,7 +150,7 @@ impl AddressWatch {
                 let ours = Identified::parse(export.target.identify());
                 // The other target's disk counts as different unless it is certainly the same as ours.
                 let is_same = ours.is_same_disk(&Identified::parse(sector)) == Some(true);
-                let is_new_conflict = export.doubles.judge(sender, is_same);
+                let is_new_conflict = export.doubles.record_comparison(sender, is_same);
                 if is_new_conflict && is_served {
                     self.warn(export.address(), sender);
                 }
@@ -177,7 +177,7 @@ impl AddressWatch {
             for mac in export.doubles.forget(now) {
                 log(format_args!("{address}: {mac} no longer answers from this address"));
             }
-            for mac in export.doubles.settle(now) {
+            for mac in export.doubles.expire_unidentified(now) {
                 self.warn(address, mac);
             }
             if export.doubles.unknown().next().is_some() {
@@ -201,10 +201,10 @@ impl AddressWatch {
 }
 
 /// Two targets want the same address, and neither serves it yet. The target whose disk has the higher id gets it.
-fn contest(interfaces: &Interfaces, export: &mut Export, interface: InterfaceId, sender: Mac, theirs: DiskId) {
+fn resolve_tie(interfaces: &Interfaces, export: &mut Export, interface: InterfaceId, sender: Mac, theirs: DiskId) {
     if theirs > export.disk_id() {
-        export.doubles.hear(sender, interface, Instant::now());
-        export.doubles.judge(sender, false);
+        export.doubles.note_answer(sender, interface, Instant::now());
+        export.doubles.record_comparison(sender, false);
     } else {
         // We win. The other target may have started after our last probe, so send it the probe again.
         claim_address(interfaces, export, interface, sender);

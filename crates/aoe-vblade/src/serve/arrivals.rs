@@ -1,7 +1,10 @@
-//! Exports that are not served yet.
+//! Keeps the exports that are not served yet, and the frames that hosts have sent to them.
 //!
 //! An export needs exclusive use of its disk and of its address. Another process may be about to release them, and
 //! other targets need time to answer a probe. So an export that cannot be served at once is retried for a while.
+//!
+//! An export begins as a [`Line`] of the table of exports. Once its disk and interfaces are open, it is a
+//! [`Candidate`]. If one of them does not exist, it is [`Missing`] until that appears.
 
 use std::time::{Duration, Instant};
 

@@ -14,6 +14,7 @@ use nix::sys::signalfd::SignalFd;
 use crate::control::Control;
 use crate::interface::Interfaces;
 
+// The kinds of descriptors. Each descriptor is registered with its kind, and epoll returns that with the event.
 const SIGNALS: u64 = 0;
 const LINKS: u64 = 1;
 const ENGINE: u64 = 2;
@@ -34,7 +35,8 @@ pub(super) struct Found {
     pub error: bool,
 }
 
-/// The interfaces' sockets that belong into the epoll set, each with the kind of its event.
+/// The interfaces' sockets that belong into the epoll set, each with the kind of its event. `has_room`: a frame buffer
+/// is free. Otherwise the request sockets are left out.
 fn watched_sockets(has_room: bool, interfaces: &Interfaces) -> impl Iterator<Item = (BorrowedFd<'_>, u64)> {
     let receiving = if has_room { interfaces.len() } else { 0 };
     let frames = interfaces.iter().take(receiving).map(|(_, interface)| (interface.as_fd(), FRAMES));
@@ -48,7 +50,7 @@ pub(super) struct Events {
     epoll: Epoll,
     /// The sockets of the interfaces.
     interfaces: Vec<RawFd>,
-    /// The control socket and its connections, with the events that are waited for.
+    /// The ids of the control socket and its connections, each with the events that are waited for.
     control: Vec<(u64, EpollFlags)>,
 }
 
@@ -65,7 +67,8 @@ impl Events {
     /// Updates the interfaces' sockets in the epoll set. Request sockets are watched only while a frame is free.
     pub fn follow_interfaces(&mut self, has_room: bool, interfaces: &Interfaces) -> anyhow::Result<()> {
         let wanted = || watched_sockets(has_room, interfaces);
-        if self.interfaces.iter().copied().eq(wanted().map(|(fd, _)| fd.as_raw_fd())) {
+        let is_unchanged = self.interfaces.iter().copied().eq(wanted().map(|(fd, _)| fd.as_raw_fd()));
+        if is_unchanged {
             return Ok(());
         }
         for (_, interface) in interfaces.iter() {
@@ -89,7 +92,8 @@ impl Events {
     /// Puts the control socket and its present connections into the set.
     pub fn follow_control(&mut self, control: Option<&Control>) -> anyhow::Result<()> {
         let wanted = || control.into_iter().flat_map(Control::waits);
-        if self.control.iter().copied().eq(wanted().map(|(number, _, flags)| (number, flags))) {
+        let is_unchanged = self.control.iter().copied().eq(wanted().map(|(number, _, flags)| (number, flags)));
+        if is_unchanged {
             return Ok(());
         }
         for (_, fd, _) in wanted() {

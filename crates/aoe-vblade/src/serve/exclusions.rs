@@ -1,5 +1,7 @@
-//! Excludes hosts from exports, and reports when none of their requests can touch a disk any more. fence_aoemask(8)
-//! relies on that report.
+//! Delays the answer to "exclude this host" until none of that host's requests can touch a disk any more.
+//!
+//! A host is excluded when it is denied, or left out of the mask list. Its queued requests are dropped, but those that
+//! the disk already works on have to end first. fence_aoemask(8) takes the answer as proof that the host is fenced.
 
 use nines_proto::aoe::{Command, Header};
 use nines_proto::mac::Mac;
@@ -43,7 +45,7 @@ impl Excluded {
 
 /// The requester that gets an answer when an exclusion is complete.
 #[derive(Debug)]
-enum Asker {
+enum Requester {
     /// A client of the control socket.
     Client(Ticket),
     /// A host that has asked for the mask list or changed it.
@@ -53,13 +55,14 @@ enum Asker {
 /// The exclusions that are not complete yet.
 #[derive(Debug, Default)]
 pub(super) struct Exclusions {
-    waiting: Vec<(Excluded, Asker)>,
+    /// Each exclusion, and who waits for it.
+    waiting: Vec<(Excluded, Requester)>,
 }
 
 impl Exclusions {
     /// Remembers the ticket. [`settle`](Self::settle) returns it as soon as no excluded request is left.
     pub fn wait(&mut self, ticket: Ticket, excluded: Excluded) {
-        self.waiting.push((excluded, Asker::Client(ticket)));
+        self.waiting.push((excluded, Requester::Client(ticket)));
     }
 
     /// Queues a reply to a host. A reply with the mask list tells the host that all unlisted hosts are excluded. So
@@ -73,7 +76,7 @@ impl Exclusions {
             if !excluded.is_done(requests, exports) {
                 // Waiting replies may use an eighth of the frames. Further replies are dropped, and their hosts retry.
                 if self.waiting.len() < requests.frames.count() / 8 {
-                    self.waiting.push((excluded, Asker::Host(reply)));
+                    self.waiting.push((excluded, Requester::Host(reply)));
                 } else {
                     requests.frames.release(frame);
                 }
@@ -94,8 +97,10 @@ impl Exclusions {
         let mut tickets = Vec::new();
         for (_, asker) in done {
             match asker {
-                Asker::Client(ticket) => tickets.push(ticket),
-                Asker::Host(Reply { interface, frame, length, .. }) => requests.outbox.queue(interface, frame, length),
+                Requester::Client(ticket) => tickets.push(ticket),
+                Requester::Host(Reply { interface, frame, length, .. }) => {
+                    requests.outbox.queue(interface, frame, length);
+                }
             }
         }
         tickets

@@ -1,4 +1,4 @@
-//! All exports, and which of them take requests.
+//! The event loop's list of all exports. It finds an export by its id, and a served export also by its AoE address.
 
 use std::ops::{Index, IndexMut};
 
@@ -50,7 +50,8 @@ impl Exports {
     /// The export that takes requests at this address.
     pub fn at(&self, address: Address) -> Option<ExportId> {
         let found = self.served.binary_search_by_key(&address, |(known, _)| *known);
-        found.ok().map(|at| self.served[at].1)
+        let (_, id) = self.served[found.ok()?];
+        Some(id)
     }
 
     /// The number of all exports, whether they are served or not.

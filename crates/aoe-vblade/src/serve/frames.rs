@@ -13,9 +13,9 @@ use crate::args::table::MOST as EXPORTS;
 use crate::interface::{Interface, Interfaces};
 use crate::slots::id;
 
-/// Within these limits, there are enough frames for four hosts that each fill the queues of all targets.
+/// The fewest frame buffers in a pool, however small the targets' queues are.
 const MIN_FRAMES: usize = 256;
-/// This many frames still fit into the memory of a small machine.
+/// The most frame buffers in a pool. This many still fit into the memory of a small machine.
 const MAX_FRAMES: usize = 1024;
 /// The MTU of jumbo frames. Frame buffers are at least this long, so they seldom have to be replaced when an MTU is
 /// raised.
@@ -134,8 +134,10 @@ fn frames(count: usize, length: usize) -> anyhow::Result<Frames> {
 
 /// Starts the engine `kind`. `None`: io_uring, or threads if the kernel refuses io_uring.
 fn engine(kind: Option<Kind>, count: usize, length: usize) -> anyhow::Result<Engine> {
-    let kinds = [Kind::Ring, Kind::Threads];
-    let kinds = kind.as_ref().map_or(&kinds[..], std::slice::from_ref);
+    let kinds: &[Kind] = match &kind {
+        Some(kind) => std::slice::from_ref(kind),
+        None => &[Kind::Ring, Kind::Threads],
+    };
     let mut refused = None;
     for kind in kinds {
         match Engine::new(*kind, frames(count, length)?, count + EXPORTS) {

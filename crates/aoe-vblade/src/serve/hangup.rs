@@ -17,23 +17,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) struct Shell {
     terminal: Terminal,
     /// A deadline, set when the shell sends SIGHUP. If the shell still runs then, the signal only asked for a reload.
-    leaving: Option<Instant>,
+    exit_deadline: Option<Instant>,
 }
 
 impl Default for Shell {
     fn default() -> Self {
-        Self { terminal: Terminal::at_start(), leaving: None }
+        Self { terminal: Terminal::at_start(), exit_deadline: None }
     }
 }
 
 impl Shell {
     /// Whether a SIGHUP means that the terminal is gone. Otherwise it asks for a reload.
-    pub fn is_gone_by(&mut self, signal: &siginfo) -> bool {
-        match self.terminal.judge(signal) {
+    pub fn is_exit_signal(&mut self, signal: &siginfo) -> bool {
+        match self.terminal.classify(signal) {
             Hangup::Gone => true,
             Hangup::Reload => false,
-            Hangup::ReloadOrGoodbye => {
-                self.leaving = Some(Instant::now() + SHELL_EXIT_TIMEOUT);
+            Hangup::ReloadOrShellExit => {
+                self.exit_deadline = Some(Instant::now() + SHELL_EXIT_TIMEOUT);
                 false
             }
         }
@@ -41,16 +41,16 @@ impl Shell {
 
     /// Whether the shell has ended after its SIGHUP, and the terminal is gone with it.
     pub fn is_gone(&mut self) -> bool {
-        let Some(until) = self.leaving else { return false };
+        let Some(until) = self.exit_deadline else { return false };
         // The last check follows the deadline, because this process may be held up after a check.
         if Instant::now() >= until {
-            self.leaving = None;
+            self.exit_deadline = None;
         }
         self.terminal.is_gone()
     }
 
     /// The time until [`is_gone`](Self::is_gone) must be called again. `None`: no SIGHUP of the shell is pending.
     pub fn due_in(&self) -> Option<Duration> {
-        self.leaving.map(|_| POLL_INTERVAL)
+        self.exit_deadline.map(|_| POLL_INTERVAL)
     }
 }

@@ -1,4 +1,5 @@
-//! Passes received frames to the targets, and carries out what they decide.
+//! The receiving half of the event loop. It reads frames from the interfaces, passes each to the target at its AoE
+//! address, and carries out what that target decides: ignore the frame, answer it, or queue it for the disk.
 
 use std::time::{Duration, Instant};
 
@@ -44,18 +45,20 @@ impl Server {
     /// Receives frames for the export of the last ready request. Returns how many requests are ready. `None`: no further
     /// request is worth waiting for.
     fn receive_neighbours(&mut self) -> Option<usize> {
-        let export = self.requests.continued_on(&self.exports, &self.interfaces)?;
+        let export = self.requests.export_expecting_more(&self.exports, &self.interfaces)?;
         for at in 0..self.exports[export].interfaces().len() {
             let interface = *self.exports[export].interfaces().get(at)?;
             self.receive(interface);
         }
-        self.requests.line_up();
+        self.requests.sort_ready();
         self.requests.takes_more(&self.exports).then_some(self.requests.ready())
     }
 
     /// Delivers a frame to the targets that it is for.
     pub(super) fn dispatch(&mut self, interface: InterfaceId, frame: FrameId, length: usize) {
-        let Some(Ok((header, _))) = self.requests.frames.bytes(frame).get(..length).map(Header::parse) else {
+        // This is `None` if the frame was longer than its buffer.
+        let bytes = self.requests.frames.bytes(frame).get(..length);
+        let Some(Ok((header, _))) = bytes.map(Header::parse) else {
             self.interfaces[interface].count_malformed();
             return self.requests.frames.release(frame);
         };
@@ -142,6 +145,7 @@ impl Server {
     }
 }
 
+/// The Ethernet address of a frame's sender.
 fn source(frame: &[u8]) -> Mac {
     frame.get(6..12).and_then(|bytes| bytes.try_into().ok()).map_or(Mac([0; 6]), Mac)
 }

@@ -14,6 +14,7 @@ const RATE_PERIOD: Duration = Duration::from_secs(10);
 /// Limits the rate of one kind of log line.
 #[derive(Debug, Default)]
 pub(super) struct LogLimit {
+    /// When the present period began. `None`: no line was logged yet.
     since: Option<Instant>,
     written: u32,
     left_out: u64,

@@ -84,7 +84,9 @@ pub use opening::DiskTaken;
 pub struct Server {
     events: Events,
     links: LinkWatch,
+    /// Tells a SIGHUP that asks for a reload from one that means that the terminal was closed.
     shell: Shell,
+    /// The event loop ends after this turn.
     ending: bool,
     interfaces: Interfaces,
     exports: Exports,
@@ -93,13 +95,19 @@ pub struct Server {
     received: Vec<(FrameId, usize)>,
     /// The buffer in which a target builds its answer.
     scratch: Box<[u8]>,
+    /// Answers that wait until the disk requests of an excluded host have ended.
     exclusions: Exclusions,
+    /// Control clients that wait until all earlier disk requests have ended.
     settling: Settling,
     control: Option<Control>,
+    /// The mask lists, reservations and denied hosts that outlast an export.
     state: State,
+    /// Refuses a disk that is not the LVM physical volume that its address had before.
     labels: Labels,
     unsaved: UnsavedReplies,
+    /// Limits the log lines about changed mask lists, reservations and config strings.
     changes: LogLimit,
+    /// The exports that are not served yet.
     arrivals: Arrivals,
     addresses: AddressWatch,
     table: Option<PathBuf>,
@@ -114,7 +122,10 @@ impl Server {
         let Setup { engine, control, state, table, buffers } = setup;
         // Open the netlink socket before any interface, so that no change of an interface is missed.
         let links = LinkWatch::open().context("netlink")?;
-        let frames = FramePool::new(engine, if table.is_some() { usize::MAX } else { 4 * buffers })?;
+        // A table may grow, so it gets the largest pool. One export gets enough for four hosts that each fill its
+        // queue.
+        let frame_count = if table.is_some() { usize::MAX } else { 4 * buffers };
+        let frames = FramePool::new(engine, frame_count)?;
         let events = Events::new(signals, &links, &frames.engine).context("epoll")?;
         Ok(Self {
             events,
@@ -175,7 +186,7 @@ impl Server {
                 self.handle_link_changes();
             }
             if found.control {
-                self.steer();
+                self.handle_control_requests();
             }
             if found.probes {
                 self.addresses.read(&mut self.exports, &self.interfaces);
@@ -221,11 +232,11 @@ impl Server {
             }
         }
         self.save_due();
-        self.answer_late();
+        self.send_deferred_answers();
         let has_delivered = self.sweep();
         if has_delivered {
             self.turn()?;
-            self.answer_late();
+            self.send_deferred_answers();
         }
         Ok(())
     }
@@ -255,7 +266,7 @@ impl Server {
     }
 
     /// Sends the answers that had to wait for disk requests, if those requests have ended.
-    fn answer_late(&mut self) {
+    fn send_deferred_answers(&mut self) {
         for ticket in self.settling.settled(&self.requests, &self.exports) {
             self.answer_client(ticket, &Answer::Done);
         }
@@ -276,7 +287,7 @@ impl Server {
             self.requests.start(&mut self.exports)?;
             self.requests.wait()?;
             self.requests.complete(&mut self.exports);
-            self.answer_late();
+            self.send_deferred_answers();
             self.send();
         }
         Ok(())
@@ -286,7 +297,7 @@ impl Server {
         while let Some(info) = signals.read_signal().context("signalfd")? {
             match Signal::try_from(info.ssi_signo.cast_signed()) {
                 Ok(Signal::SIGUSR1) => self.report(),
-                Ok(Signal::SIGHUP) if self.shell.is_gone_by(&info) => self.end_with_terminal(),
+                Ok(Signal::SIGHUP) if self.shell.is_exit_signal(&info) => self.end_with_terminal(),
                 Ok(Signal::SIGHUP) => self.reload(),
                 _ => self.ending = true,
             }

@@ -1,4 +1,5 @@
-//! What an export needs before it is served: its disk, its interfaces and its address.
+//! Opens an export and prepares it for serving: opens its disk and its interfaces, locks the disk and the AoE address
+//! on this host, and probes the network for another disk at that address.
 
 use std::thread;
 use std::time::Instant;
@@ -173,7 +174,8 @@ impl Server {
 
     fn open_interfaces(&mut self, options: &ExportOptions) -> anyhow::Result<Vec<InterfaceId>> {
         let refusals: Vec<_> = options.interfaces.iter().filter_map(|name| bridge_port_error(name)).collect();
-        anyhow::ensure!(refusals.len() < options.interfaces.len(), "{}", refusals.join("; "));
+        let has_usable_interface = refusals.len() < options.interfaces.len();
+        anyhow::ensure!(has_usable_interface, "{}", refusals.join("; "));
         for why in refusals {
             nines_cli::warn(format_args!("{why}"));
         }

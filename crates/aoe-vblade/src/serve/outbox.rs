@@ -1,4 +1,4 @@
-//! Answers that are ready to be sent, each in its frame.
+//! Collects the answers that are ready to be sent, so that each interface can send them in batches.
 
 use super::frames::{FrameId, FramePool};
 use crate::export::ExportId;

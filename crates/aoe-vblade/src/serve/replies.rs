@@ -21,6 +21,7 @@ const PAUSE_FACTOR: u32 = 9;
 #[derive(Debug)]
 pub(super) struct UnsavedReplies {
     waiting: Vec<Reply>,
+    /// The end of the present pause.
     next: Instant,
 }
 
@@ -58,7 +59,8 @@ impl Server {
 
     /// Saves the changes that replies wait for, when the pause is over.
     pub(super) fn save_due(&mut self) {
-        if self.unsaved.due_in().is_none_or(|wait| !wait.is_zero()) {
+        let is_due = self.unsaved.due_in() == Some(Duration::ZERO);
+        if !is_due {
             return;
         }
         let began = Instant::now();

@@ -1,5 +1,7 @@
-//! The control request `settle`, which is answered when all earlier disk requests have ended. A domain that starts on
-//! this host uses the disk directly, so a delayed write of another host must not overwrite the domain's data.
+//! Handles the control request `settle`, which is answered when all disk requests that arrived before it have ended.
+//!
+//! A domain that starts on this host uses the disk directly, not through this target. So it waits for `settle` first,
+//! or a delayed write of another host could overwrite its data.
 
 use std::time::{Duration, Instant};
 
@@ -18,13 +20,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The clients that wait for the answer to `settle`.
 #[derive(Debug, Default)]
-pub(super) struct Settling(Vec<Waiting>);
+pub(super) struct Settling {
+    clients: Vec<Waiting>,
+}
 
+/// One `settle` request that is not answered yet.
 #[derive(Debug)]
 struct Waiting {
     ticket: Ticket,
     /// The exports that the client has asked about.
     addresses: Vec<Address>,
+    /// The turns of the event loop since the request, counted towards `MAX_TURNS`.
     turns: u32,
     /// The time by which all frames that arrived before the `settle` had been read. `None`: some may still be unread.
     received: Option<Instant>,
@@ -32,14 +38,14 @@ struct Waiting {
 
 impl Settling {
     pub fn wait(&mut self, ticket: Ticket, addresses: Vec<Address>) {
-        self.0.push(Waiting { ticket, addresses, turns: 0, received: None });
+        self.clients.push(Waiting { ticket, addresses, turns: 0, received: None });
     }
 
     /// Call this after each turn of the event loop. `is_idle`: no frames wait to be received. `holds_for` says whether
     /// received frames are held back for an export that is not served yet.
     pub fn turned(&mut self, is_idle: bool, holds_for: impl Fn(Address) -> bool) {
         let is_held = |waiting: &Waiting| waiting.addresses.iter().any(|address| holds_for(*address));
-        for waiting in self.0.iter_mut().filter(|waiting| waiting.received.is_none() && !is_held(waiting)) {
+        for waiting in self.clients.iter_mut().filter(|waiting| waiting.received.is_none() && !is_held(waiting)) {
             waiting.turns += 1;
             if is_idle || waiting.turns >= MAX_TURNS {
                 waiting.received = Some(Instant::now());
@@ -49,16 +55,16 @@ impl Settling {
 
     /// The time until the event loop must run again, even without an event. `None`: no `settle` needs that.
     pub fn due_in(&self) -> Option<Duration> {
-        self.0.iter().any(|waiting| waiting.received.is_none()).then_some(POLL_INTERVAL)
+        self.clients.iter().any(|waiting| waiting.received.is_none()).then_some(POLL_INTERVAL)
     }
 
     /// Removes and returns the clients that can get their answer now.
     pub fn settled(&mut self, requests: &Requests, exports: &Exports) -> Vec<Ticket> {
         let is_done = |waiting: &Waiting| {
             let Some(received) = waiting.received else { return false };
-            let is_meant = |request: &Request| waiting.addresses.contains(&exports[request.export()].address());
-            !requests.any(|request| request.arrived() <= received && is_meant(request))
+            let is_selected = |request: &Request| waiting.addresses.contains(&exports[request.export()].address());
+            !requests.any(|request| request.arrived() <= received && is_selected(request))
         };
-        self.0.extract_if(.., |waiting| is_done(waiting)).map(|waiting| waiting.ticket).collect()
+        self.clients.extract_if(.., |waiting| is_done(waiting)).map(|waiting| waiting.ticket).collect()
     }
 }

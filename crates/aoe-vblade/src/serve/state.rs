@@ -1,5 +1,11 @@
-//! Keeps the state of a removed export for the next export at the same address. With `--state`, the state also survives
-//! the end of the process.
+//! Makes an export's access settings outlast the export.
+//!
+//! The settings, called its **state**, are the mask list, the reservation, the config string and the denied hosts. They
+//! are changed at run time, by hosts or over the control socket. If they were lost when an export is reopened, a fenced
+//! host could write again. So the next export at the same AoE address inherits them. With `--state`, they are also
+//! saved in files, and survive the end of the process.
+
+use std::collections::BTreeMap;
 
 use nines_cli::log;
 use nines_proto::aoe::Address;
@@ -14,14 +20,19 @@ use crate::state_files::{SavedTarget, StateFolder};
 pub(super) struct State {
     /// Without a folder, everything is forgotten when the process ends.
     folder: Option<StateFolder>,
-    former: Vec<(Address, SavedTarget)>,
+    /// For each address, the state of the export that was last removed from it.
+    removed: BTreeMap<Address, SavedTarget>,
+    /// The hosts that every new export has to deny.
     denied: DeniedEverywhere,
     /// `denied` has changed since it was saved.
     denied_changed: bool,
+    /// The exports come from a table (`--config`), so more can be added. Only then is `denied` loaded and saved.
     has_table: bool,
 }
 
 impl State {
+    /// Loads the hosts that are denied every export, if there are both a folder and a table.
+    ///
     /// # Errors
     /// The file of the hosts that are denied every export is invalid.
     pub fn new(folder: Option<StateFolder>, has_table: bool) -> anyhow::Result<Self> {
@@ -29,7 +40,7 @@ impl State {
             Some(folder) if has_table => folder.denied()?,
             _ => DeniedEverywhere::default(),
         };
-        Ok(Self { folder, former: Vec::new(), denied, denied_changed: false, has_table })
+        Ok(Self { folder, removed: BTreeMap::new(), denied, denied_changed: false, has_table })
     }
 
     /// Whether changes are saved in files.
@@ -37,7 +48,8 @@ impl State {
         self.folder.is_some()
     }
 
-    /// Gives a new export the state that belongs to its address.
+    /// Gives a new export the state of its address: first from its file, then from a removed export, which is newer.
+    /// The hosts that are denied every export are added to that.
     ///
     /// # Errors
     /// The saved state cannot be read, or is invalid.
@@ -48,7 +60,7 @@ impl State {
         if let Some(folder) = &self.folder {
             folder.restore(target, &mask)?;
         }
-        if let Some((_, saved)) = self.former.iter().find(|(known, _)| *known == address) {
+        if let Some(saved) = self.removed.get(&address) {
             saved.restore(target, &mask)?;
             // The file may be out of date if the last save failed, so save the restored state again.
             target.mark_unsaved();
@@ -60,10 +72,9 @@ impl State {
     }
 
     /// Keeps the state of an export that is being removed, for the next export at its address.
-    pub fn take_over(&mut self, export: &Export) {
-        let address = export.address();
-        self.former.retain(|(known, _)| *known != address);
-        self.former.push((address, SavedTarget::of(&export.target, &export.options().mask)));
+    pub fn remember_removed(&mut self, export: &Export) {
+        let saved = SavedTarget::of(&export.target, &export.options().mask);
+        self.removed.insert(export.address(), saved);
     }
 
     /// Saves the state of an export if it has changed.
@@ -96,7 +107,7 @@ impl State {
     /// The file cannot be written. The error is also logged.
     pub fn admit(&mut self, export: Option<&str>, mac: Mac) -> Result<(), String> {
         if export.is_none() {
-            for (_, saved) in &mut self.former {
+            for saved in self.removed.values_mut() {
                 saved.admit(mac);
             }
         }
@@ -106,14 +117,13 @@ impl State {
         })
     }
 
+    /// Changes the list of hosts that are denied every export, and saves it if it has unsaved changes.
     fn change_denied(&mut self, change: impl FnOnce(&mut DeniedEverywhere)) -> Result<(), String> {
         let before = self.denied.clone();
         change(&mut self.denied);
         self.denied_changed |= self.denied != before;
-        if self.has_table
-            && self.denied_changed
-            && let Some(folder) = &self.folder
-        {
+        let Some(folder) = &self.folder else { return Ok(()) };
+        if self.has_table && self.denied_changed {
             folder.save_denied(&self.denied).map_err(|error| logged(&error))?;
             self.denied_changed = false;
         }

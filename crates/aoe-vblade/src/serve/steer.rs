@@ -1,4 +1,5 @@
-//! Carries out the requests that come over the control socket.
+//! Carries out the requests that come over the control socket: lists exports and statistics, denies and admits hosts,
+//! changes mask lists, and waits for earlier disk requests.
 
 use nines_cli::log;
 use nines_proto::aoe::control::{self, Answer, Request};
@@ -12,17 +13,18 @@ use crate::export::{Export, ExportId};
 
 impl Server {
     /// Carries out the requests that have arrived on the control socket, and answers those that are complete.
-    pub(super) fn steer(&mut self) {
+    pub(super) fn handle_control_requests(&mut self) {
         let Some(control) = &mut self.control else { return };
         for (ticket, request) in control.receive() {
-            let answer = match request.and_then(|request| self.carry_out(ticket, &request)) {
+            let outcome = request.and_then(|request| self.carry_out(ticket, &request));
+            let answer = match outcome {
                 Ok(Some(answer)) => answer,
                 Ok(None) => continue,
                 Err(error) => Answer::Error { error },
             };
             self.answer_client(ticket, &answer);
         }
-        self.answer_late();
+        self.send_deferred_answers();
     }
 
     pub(super) fn answer_client(&mut self, ticket: Ticket, answer: &Answer) {
@@ -31,7 +33,8 @@ impl Server {
         }
     }
 
-    /// Carries out one request. `None`: the answer is sent later, see [`answer_late`](Self::answer_late).
+    /// Carries out one request. `None`: the answer is sent later, see
+    /// [`send_deferred_answers`](Self::send_deferred_answers).
     fn carry_out(&mut self, ticket: Ticket, request: &Request) -> Result<Option<Answer>, String> {
         match request {
             Request::Exports => {
@@ -46,7 +49,7 @@ impl Server {
                 Ok(Some(Answer::Statistics { exports, interfaces }))
             }
             Request::Deny { export, mac } => {
-                let exports = self.concerned(export.as_deref())?;
+                let exports = self.exports_named(export.as_deref())?;
                 let host = parse_mac(mac)?;
                 for id in &exports {
                     self.exports[*id].target.deny(host);
@@ -54,13 +57,13 @@ impl Server {
                 let excluded = Excluded { exports, host: Some(host) };
                 excluded.withdraw(&mut self.requests, &mut self.exports);
                 log(format_args!("{}: {host} is denied", export.as_deref().unwrap_or("every export")));
-                let noted = self.state.deny(export.as_deref(), host);
-                self.save_each(&excluded.exports, noted)?;
+                let recorded = self.state.deny(export.as_deref(), host);
+                self.save_each(&excluded.exports, recorded)?;
                 self.exclusions.wait(ticket, excluded);
                 Ok(None)
             }
             Request::Admit { export, mac } => {
-                let exports = self.concerned(export.as_deref())?;
+                let exports = self.exports_named(export.as_deref())?;
                 let host = parse_mac(mac)?;
                 for id in &exports {
                     self.exports[*id].target.admit(host);
@@ -68,26 +71,28 @@ impl Server {
                 log(format_args!("{}: {host} is no longer denied", export.as_deref().unwrap_or("every export")));
                 // Without an advertisement, the admitted host finds the disks only at its next query, within a minute.
                 self.advertise();
-                let noted = self.state.admit(export.as_deref(), host);
-                self.save_each(&exports, noted)?;
+                let recorded = self.state.admit(export.as_deref(), host);
+                self.save_each(&exports, recorded)?;
                 Ok(Some(Answer::Done))
             }
             Request::Settle { export } => {
-                let exports = self.concerned(export.as_deref())?;
+                let exports = self.exports_named(export.as_deref())?;
                 self.settling.wait(ticket, exports.into_iter().map(|id| self.exports[id].address()).collect());
                 Ok(None)
             }
             Request::Mask { export, add, delete } => {
-                let exports = self.concerned(export.as_deref())?;
+                let exports = self.exports_named(export.as_deref())?;
                 let add = parse_macs(add)?;
                 let delete = parse_macs(delete)?;
-                let masks = exports.iter().map(|id| {
+                // Check the new mask lists of all exports first, so that an error leaves every list unchanged.
+                let mut masks = Vec::new();
+                for id in &exports {
                     let target = &self.exports[*id].target;
                     let mask = target.mask_with(&add, &delete);
-                    mask.map(|mask| (*id, mask)).map_err(|error| format!("{}: {error}", target.address()))
-                });
-                // Check the new mask lists of all exports first, so that an error leaves every list unchanged.
-                for (id, mask) in masks.collect::<Result<Vec<_>, _>>()? {
+                    let mask = mask.map_err(|error| format!("{}: {error}", target.address()))?;
+                    masks.push((*id, mask));
+                }
+                for (id, mask) in masks {
                     let target = &mut self.exports[id].target;
                     target.set_mask(&mask);
                     self.changes.log_change(target, "the control socket");
@@ -113,16 +118,16 @@ impl Server {
 
     /// The served export with this name or, without a name, all served exports.
     fn served(&self, name: Option<&str>) -> Result<Vec<ExportId>, String> {
-        let is_meant = |export: &str| name.is_none_or(|name| name == export);
-        let served = self.exports.served().iter().filter(|(address, _)| is_meant(&address.to_string()));
+        let is_selected = |export: &str| name.is_none_or(|name| name == export);
+        let served = self.exports.served().iter().filter(|(address, _)| is_selected(&address.to_string()));
         found(served.map(|(_, id)| *id).collect(), name)
     }
 
     /// The exports with this name or, without a name, all exports. This includes exports that are being removed: they
     /// still have requests in flight, and the next export at their address inherits their state.
-    fn concerned(&self, name: Option<&str>) -> Result<Vec<ExportId>, String> {
-        let is_meant = |export: &Export| name.is_none_or(|name| export.address().to_string() == name);
-        found(self.exports.iter().filter(|(_, export)| is_meant(export)).map(|(id, _)| id).collect(), name)
+    fn exports_named(&self, name: Option<&str>) -> Result<Vec<ExportId>, String> {
+        let is_selected = |export: &Export| name.is_none_or(|name| export.address().to_string() == name);
+        found(self.exports.iter().filter(|(_, export)| is_selected(export)).map(|(id, _)| id).collect(), name)
     }
 
     fn describe(&self, export: &Export) -> control::Export {
@@ -145,6 +150,7 @@ impl Server {
     }
 }
 
+/// Returns `exports`, or an error if a name was given and no export has it.
 fn found(exports: Vec<ExportId>, name: Option<&str>) -> Result<Vec<ExportId>, String> {
     match name {
         Some(name) if exports.is_empty() => Err(format!("{name}: not exported here")),
@@ -171,7 +177,7 @@ fn export_statistics(export: &Export) -> statistics::Export {
 }
 
 fn doubles(export: &Export) -> Vec<String> {
-    export.doubles.others().map(|double| double.mac.to_string()).collect()
+    export.doubles.with_other_disk().map(|double| double.mac.to_string()).collect()
 }
 
 fn parse_macs(texts: &[String]) -> Result<Vec<Mac>, String> {

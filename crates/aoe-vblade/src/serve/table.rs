@@ -1,4 +1,5 @@
-//! Adds and removes exports while others are served. On SIGHUP the table is read again.
+//! Keeps the served exports equal to the table of exports, the file that `--config` names. On SIGHUP the table is read
+//! again, and exports are added and removed while the unchanged ones go on serving.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -204,7 +205,7 @@ impl Server {
 
     /// Removes an export, and keeps its state for the next one at its address.
     fn remove(&mut self, id: ExportId) {
-        self.state.take_over(&self.exports[id]);
+        self.state.remember_removed(&self.exports[id]);
         self.discard(id);
     }
 
@@ -230,7 +231,7 @@ impl Server {
             return;
         }
         // All requests that came over these interfaces have been answered. Send the answers that are still queued.
-        self.answer_late();
+        self.send_deferred_answers();
         self.send();
         for id in &idle {
             self.interfaces.remove(*id);

@@ -186,13 +186,13 @@ fn a_host_that_excludes_others_is_answered_when_nothing_of_theirs_touches_the_di
     begin(&mut server, begun);
     let edit = mask_argument(mask::Action::Edit, &[(Verb::Add, ONE)]);
     receive(&mut server, &message(3, ONE, Command::Mask, &edit));
-    server.answer_late();
+    server.send_deferred_answers();
     assert_eq!(server.interfaces[0.into()].traffic().sent, 0);
     assert!(!waits(&server, waiting), "it never begins");
     end(&mut server, begun);
     // Where direct I/O is not possible the write waits for a flush.
     flush(&mut server, Ok(()));
-    server.answer_late();
+    server.send_deferred_answers();
     assert!(server.interfaces[0.into()].traffic().sent == 2 && server.requests.frames.all_free());
 }
 

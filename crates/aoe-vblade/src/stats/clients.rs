@@ -8,7 +8,7 @@ use nines_proto::mac::Mac;
 use super::histogram::Histogram;
 
 /// How many clients have an entry of their own. There is a limit because addresses are easily forged.
-const MOST: usize = 64;
+const MAX_CLIENTS: usize = 64;
 
 /// The index of a client in an export's list. It stays the same as long as the export is served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +26,7 @@ struct Tally {
     /// The counters. Their name and latency fields stay empty here; `show` fills them in its result.
     counts: Client,
     read_times: Histogram,
+    /// The latencies of all other disk requests: writes, flushes and trims.
     change_times: Histogram,
 }
 
@@ -63,7 +64,9 @@ pub struct Clients {
     tallies: Vec<Tally>,
     /// The index of the client that sent the last request. It is checked first, as it usually sends the next one too.
     last: usize,
+    /// How many disk requests of all clients are not answered yet.
     queue: u32,
+    /// The highest value that `queue` has had.
     queue_most: u32,
 }
 
@@ -75,10 +78,10 @@ impl Clients {
             self.last = place;
             return ClientId(place as u16);
         }
-        if self.macs.len() < MOST {
+        if self.macs.len() < MAX_CLIENTS {
             self.macs.push(mac);
             self.tallies.push(Tally::default());
-        } else if self.tallies.len() == MOST {
+        } else if self.tallies.len() == MAX_CLIENTS {
             self.tallies.push(Tally::default());
         }
         ClientId(self.tallies.len() as u16 - 1)
@@ -166,14 +169,17 @@ mod tests {
         for round in 0..2 {
             for last in 0..100 {
                 let id = clients.id(Mac([2, 0, 0, 0, 0, last]));
-                assert_eq!(usize::from(id.0), usize::from(last).min(MOST), "round {round}");
+                assert_eq!(usize::from(id.0), usize::from(last).min(MAX_CLIENTS), "round {round}");
                 clients.tally(id).reads += 1;
             }
         }
         let each = clients.each();
-        assert_eq!(each.len(), MOST + 1);
+        assert_eq!(each.len(), MAX_CLIENTS + 1);
         assert_eq!((each[3].client.as_str(), each[3].reads), ("02:00:00:00:00:03", 2));
-        assert_eq!((each[MOST].client.as_str(), each[MOST].reads), ("others", 2 * (100 - MOST as u64)));
+        assert_eq!(
+            (each[MAX_CLIENTS].client.as_str(), each[MAX_CLIENTS].reads),
+            ("others", 2 * (100 - MAX_CLIENTS as u64))
+        );
         assert_eq!(clients.together().reads, 200);
     }
 

@@ -21,8 +21,10 @@ const ROWS: usize = (POWERS - STEPS + 1) as usize;
 #[derive(Debug, Clone, Default)]
 pub struct Histogram {
     /// For each power of two, its index in `rows` plus 1. 0 means that no row is allocated.
-    places: [u8; ROWS],
+    row_numbers: [u8; ROWS],
+    /// The counts of the buckets, in one row for each power of two that has occurred.
     rows: Vec<[u64; ROW]>,
+    /// The longest latency, in nanoseconds.
     longest: u64,
 }
 
@@ -31,15 +33,16 @@ impl Histogram {
     pub fn add(&mut self, time: Duration) {
         let nanoseconds = time.as_secs().saturating_mul(1_000_000_000).saturating_add(time.subsec_nanos().into());
         let bucket = bucket(nanoseconds);
-        self.row(bucket / ROW)[bucket % ROW] += 1;
+        let row = self.row(bucket / ROW);
+        row[bucket % ROW] += 1;
         self.longest = self.longest.max(nanoseconds);
     }
 
     fn row(&mut self, power: usize) -> &mut [u64; ROW] {
-        if self.places[power] == 0 {
+        if self.row_numbers[power] == 0 {
             self.open(power);
         }
-        &mut self.rows[usize::from(self.places[power]) - 1]
+        &mut self.rows[usize::from(self.row_numbers[power]) - 1]
     }
 
     /// Adds a row for a power of two. That happens only a few times for each client.
@@ -47,12 +50,12 @@ impl Histogram {
     #[expect(clippy::cast_possible_truncation, reason = "there are 30 rows at most")]
     fn open(&mut self, power: usize) {
         self.rows.push([0; ROW]);
-        self.places[power] = self.rows.len() as u8;
+        self.row_numbers[power] = self.rows.len() as u8;
     }
 
-    /// The count of each bucket that has a row, in the order of the times.
+    /// The number and the count of each bucket that has a row, in the order of the times.
     fn counts(&self) -> impl Iterator<Item = (usize, u64)> {
-        let kept = self.places.iter().enumerate().filter(|(_, place)| **place > 0);
+        let kept = self.row_numbers.iter().enumerate().filter(|(_, place)| **place > 0);
         kept.flat_map(|(power, place)| {
             let row = self.rows[usize::from(*place) - 1];
             row.into_iter().enumerate().map(move |(step, count)| (power * ROW + step, count))
@@ -96,6 +99,7 @@ impl Histogram {
     }
 }
 
+/// The number of the bucket that counts this time.
 fn bucket(nanoseconds: u64) -> usize {
     let value = nanoseconds >> FINEST;
     let Some(power) = value.checked_ilog2().filter(|power| *power >= STEPS) else {
@@ -107,6 +111,7 @@ fn bucket(nanoseconds: u64) -> usize {
     (((shift as usize) << STEPS) + step).min(ROWS * ROW - 1)
 }
 
+/// The time in the middle of a bucket, in nanoseconds.
 fn middle(number: usize) -> u64 {
     let (shift, step) = if number < ROW { (0, number) } else { (number / ROW - 1, number % ROW + ROW) };
     ((2 * step as u64 + 1) << shift) << (FINEST - 1)

@@ -1,4 +1,5 @@
-//! Makes sure that the disk is not in use: only one writing target can lock it.
+//! Locks an export's disk against other targets on this host: one writing target may have it, or any number of
+//! read-only targets. Two writing targets would not keep the order of each other's requests.
 
 use std::fs::{self, File};
 use std::ops::Deref;
@@ -46,7 +47,8 @@ impl Claim {
 fn lock_record(file: &File, shared: bool) -> anyhow::Result<bool> {
     let l_type = i16::try_from(if shared { libc::F_RDLCK } else { libc::F_WRLCK })?;
     // The offset avoids the bytes below 300, which qemu locks on its disks.
-    match fcntl(file, FcntlArg::F_OFD_SETLK(&libc::flock { l_type, l_whence: 0, l_start: 0xa0e, l_len: 1, l_pid: 0 })) {
+    let byte = libc::flock { l_type, l_whence: 0, l_start: 0xa0e, l_len: 1, l_pid: 0 };
+    match fcntl(file, FcntlArg::F_OFD_SETLK(&byte)) {
         Ok(_) => Ok(true),
         Err(Errno::EAGAIN | Errno::EACCES) => Ok(false),
         Err(errno) => Err(errno).context("fcntl"),
@@ -64,8 +66,9 @@ impl Deref for Claim {
     }
 }
 
-/// Whether the kernel's NVMe target exports the device. It goes on when nvme-disks is killed, and has no lock then.
-pub(super) fn is_kernels_export(number: u64) -> bool {
+/// Whether the kernel's NVMe target exports the device with this number. Such an export goes on when nvme-disks is
+/// killed, and then no lock shows it.
+pub(super) fn is_exported_by_nvmet(number: u64) -> bool {
     let subsystems = fs::read_dir("/sys/kernel/config/nvmet/subsystems").into_iter().flatten().flatten();
     let mut paths = subsystems.filter_map(|it| fs::read_to_string(it.path().join("namespaces/1/device_path")).ok());
     paths.any(|path| fs::metadata(path.trim_end()).is_ok_and(|device| device.rdev() == number))

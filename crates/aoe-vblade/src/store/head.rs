@@ -1,4 +1,4 @@
-//! The first sectors of an export, where LVM2 has its label.
+//! Reads the first sectors of an export, where LVM2 has its label. [`crate::labels`] recognises a disk by that label.
 
 use std::fs::File;
 use std::io;
@@ -19,6 +19,8 @@ pub struct Head {
 }
 
 impl Store {
+    /// Makes a reader for the label, with a descriptor of its own.
+    ///
     /// # Errors
     /// The process has no descriptor left.
     pub fn head(&self) -> io::Result<Head> {

@@ -1,4 +1,5 @@
-//! The size and properties of a file or device.
+//! Measures the file or block device of an export, and checks that it can be exported. Hosts learn the result from the
+//! answer to IDENTIFY DEVICE.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -11,8 +12,9 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::stat::{major, minor};
 
 use super::Opening;
-use super::claim::is_kernels_export;
+use super::claim::is_exported_by_nvmet;
 
+/// The size and the properties of an exported file or device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Medium {
     /// How many sectors are exported.
@@ -30,11 +32,11 @@ pub struct Medium {
 ///
 /// # Errors
 /// The file or device cannot be exported with these options.
-pub(super) fn measure(file: &File, device: bool, opening: &Opening, trims: Option<bool>) -> anyhow::Result<Medium> {
+pub(super) fn measure(file: &File, is_device: bool, opening: &Opening, trims: Option<bool>) -> anyhow::Result<Medium> {
     let mut physical_exponent = 0;
     let mut rotating = None;
     let mut number = None;
-    if device {
+    if is_device {
         let logical = blk::logical_block_size(file)?;
         if logical as usize > SECTOR {
             bail!(
@@ -44,7 +46,7 @@ pub(super) fn measure(file: &File, device: bool, opening: &Opening, trims: Optio
         }
         let device = file.metadata()?.rdev();
         number = Some(device);
-        if is_kernels_export(device) {
+        if is_exported_by_nvmet(device) {
             bail!("is exported over NVMe/TCP: see nvme-disks(8)");
         }
         if let Some(place) = blk::in_use(device, opening.read_only)? {
@@ -80,6 +82,7 @@ pub(super) fn measure(file: &File, device: bool, opening: &Opening, trims: Optio
     Ok(Medium { sectors, physical_exponent, rotating, trims })
 }
 
+/// Reads the attribute `name` of the request queue of the block device with this number, from sysfs.
 fn queue(number: u64, name: &str) -> Option<String> {
     blk::queue(Path::new(&format!("/sys/dev/block/{}:{}", major(number), minor(number))), name)
 }

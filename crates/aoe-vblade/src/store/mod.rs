@@ -66,6 +66,7 @@ pub struct Store {
     direct_writes: Option<File>,
     /// Where the export begins in the file, in bytes.
     start: u64,
+    /// `file` is opened with O_DIRECT.
     direct: bool,
     durability: Durability,
     /// Timestamps have to be durable too.
@@ -122,7 +123,7 @@ impl Store {
         let medium = medium::measure(&file, device, opening, None).with_context(what)?;
         let start = opening.offset * SECTOR as u64;
         let last = start + (medium.sectors - 1) * SECTOR as u64;
-        if direct && !takes_sectors(&file, last) {
+        if direct && !allows_direct_sector_io(&file, last) {
             let refusal = "direct I/O in single sectors of 512 bytes, which AoE needs, is not possible here";
             return Err(anyhow::Error::msg(refusal)).with_context(what);
         }
@@ -133,7 +134,7 @@ impl Store {
             // to another file by now.
             options.custom_flags((flags | sync | OFlag::O_DIRECT).bits());
             let same = options.open(format!("/proc/self/fd/{}", file.as_raw_fd())).ok();
-            direct_writes = same.filter(|file| takes_sectors(file, last));
+            direct_writes = same.filter(|file| allows_direct_sector_io(file, last));
         }
         let durability = match opening {
             Opening { write_back: true, .. } => Durability::None,
@@ -209,11 +210,17 @@ impl Store {
         }
     }
 
-    /// Whether every read (or, with `writes`, every write) goes to the disk, so that the page cache cannot serve it.
+    /// Whether every read goes to the disk, so that the page cache cannot serve it.
     #[must_use]
-    pub fn asks_the_disk(&self, writes: bool) -> bool {
+    pub fn reads_bypass_cache(&self) -> bool {
+        self.direct
+    }
+
+    /// Whether every write goes to the disk, so that the page cache cannot serve it.
+    #[must_use]
+    pub fn writes_bypass_cache(&self) -> bool {
         let writes_sync_themselves = matches!(self.durability, Durability::Each | Durability::Synchronous);
-        self.direct || (writes && writes_sync_themselves)
+        self.direct || writes_sync_themselves
     }
 
     /// Whether a flush has to make timestamps durable too.
@@ -244,7 +251,7 @@ impl Store {
     /// Writes `parts` into the page cache at once, if that is quick and the durability mode allows it. Returns false
     /// otherwise, or after an error. The caller then passes the write to the engine, which reports any error.
     pub fn write_at_once(&mut self, frames: &Frames, parts: &[Part], offset: u64) -> bool {
-        if self.asks_the_disk(true) {
+        if self.writes_bypass_cache() {
             return false;
         }
         let written = self.run_if_quick(|file| write_now(file.as_fd(), frames, parts, offset));
@@ -275,7 +282,7 @@ fn open_error(error: &io::Error) -> anyhow::Error {
 }
 
 /// Whether direct I/O works in single sectors. This is tested with a read, so that no write has to fail first.
-fn takes_sectors(file: &File, offset: u64) -> bool {
+fn allows_direct_sector_io(file: &File, offset: u64) -> bool {
     let mut sector = Aligned::new(0, SECTOR);
     let read = file.read_exact_at(&mut sector, offset);
     // Only EINVAL means no. Any other error concerns this sector, and is reported when a host reads it.

@@ -86,7 +86,7 @@ fn a_file_is_written_with_direct_io_where_that_is_possible() {
         let (store, _) = Store::open(&opening).unwrap();
         (store.direct_writes.is_some(), store.durability)
     };
-    let possible = takes_sectors(
+    let possible = allows_direct_sector_io(
         &OpenOptions::new().read(true).custom_flags(OFlag::O_DIRECT.bits()).open(file.path()).unwrap(),
         0,
     );

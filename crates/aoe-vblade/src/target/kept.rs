@@ -1,4 +1,5 @@
-//! The state of a target that can be saved: the settings that hosts have made over the network, and the denied hosts.
+//! Converts the state of a target to text and back, so that it can be saved and restored. The state is what changes at
+//! run time: the config string, the mask list, the reservation and the denied hosts.
 
 use std::fmt;
 
@@ -43,7 +44,7 @@ impl fmt::Display for Change {
 
 /// Why saved state is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unfit {
+pub enum InvalidState {
     /// The config string is not hexadecimal.
     #[error("config: `{0}' is not hexadecimal")]
     Config(String),
@@ -111,7 +112,7 @@ impl Target {
     ///
     /// # Errors
     /// The saved state is invalid. The target is unchanged then.
-    pub fn restore(&mut self, kept: &Kept) -> Result<(), Unfit> {
+    pub fn restore(&mut self, kept: &Kept) -> Result<(), InvalidState> {
         let config = config(&kept.config)?;
         let mask = list("mask", &kept.mask, MAX_LIST)?;
         let reserved = list("reserved", &kept.reserved, MAX_LIST)?;
@@ -134,21 +135,21 @@ impl Target {
     }
 }
 
-fn config(text: &str) -> Result<Vec<u8>, Unfit> {
-    let bad = || Unfit::Config(text.to_owned());
+fn config(text: &str) -> Result<Vec<u8>, InvalidState> {
+    let bad = || InvalidState::Config(text.to_owned());
     if !text.len().is_multiple_of(2) || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Err(bad());
     }
     if text.len() / 2 > MAX_CONFIG {
-        return Err(Unfit::TooLong { list: "config", given: text.len() / 2, most: MAX_CONFIG });
+        return Err(InvalidState::TooLong { list: "config", given: text.len() / 2, most: MAX_CONFIG });
     }
     let byte = |pair| std::str::from_utf8(pair).ok().and_then(|pair| u8::from_str_radix(pair, 16).ok());
     text.as_bytes().chunks_exact(2).map(byte).collect::<Option<_>>().ok_or_else(bad)
 }
 
-fn list(list: &'static str, texts: &[String], most: usize) -> Result<Vec<Mac>, Unfit> {
+fn list(list: &'static str, texts: &[String], most: usize) -> Result<Vec<Mac>, InvalidState> {
     if texts.len() > most {
-        return Err(Unfit::TooLong { list, given: texts.len(), most });
+        return Err(InvalidState::TooLong { list, given: texts.len(), most });
     }
-    texts.iter().map(|text| text.parse().map_err(|bad| Unfit::Mac { list, bad })).collect()
+    texts.iter().map(|text| text.parse().map_err(|bad| InvalidState::Mac { list, bad })).collect()
 }

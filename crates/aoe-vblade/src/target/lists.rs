@@ -1,4 +1,5 @@
-//! The mask list and the reservation, and how frames and administrators change them.
+//! Answers the AoE commands that read and change a target's two access lists. The **mask list** names the hosts that
+//! get any answer at all. The **reservation** names the hosts that may read and write. An empty list allows every host.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +12,7 @@ use nines_proto::mac::Mac;
 use super::{Change, MAX_LIST, MaskTooLong, Step, Target, refuse, written};
 
 impl Target {
+    /// Answers a mask list command. An edit stops at the first directive that fails, and the answer says which.
     pub(super) fn mask_list<'f>(&mut self, header: Header, argument: &'f [u8], answer: &mut [u8]) -> Step<'f> {
         let Ok(request) = Mask::parse(argument) else {
             return refuse(header, Code::BadArgument, answer);
@@ -34,13 +36,14 @@ impl Target {
             mask::Action::Other(_) => return refuse(header, Code::BadArgument, answer),
         }
         let rest = written(header.encode(answer));
-        let length = written(match stopped {
+        let encoded = match stopped {
             Some(error) => Mask::encode_error(error, done, rest),
             None => {
                 let list = self.mask.iter().map(|mac| Directive { verb: Verb::None, mac: *mac });
                 Mask::encode(request.action, list, rest)
             }
-        });
+        };
+        let length = written(encoded);
         Step::Answer(pad(answer, Header::LENGTH + length))
     }
 
@@ -49,7 +52,7 @@ impl Target {
     /// # Errors
     /// The new list would not fit into an answer.
     pub fn mask_with(&self, add: &[Mac], delete: &[Mac]) -> Result<Vec<Mac>, MaskTooLong> {
-        let most = most_masked(self.mtu);
+        let most = max_mask_entries(self.mtu);
         // The list may already be too long, because the MTU was lowered. Such a list is accepted if it does not grow.
         let limit = most.max(self.mask.len());
         let delete: BTreeSet<&Mac> = delete.iter().collect();
@@ -79,7 +82,7 @@ impl Target {
         match (directive.verb, listed) {
             _ if !self.network_edits => Err(EditError::Unspecified),
             (Verb::None, _) | (Verb::Add, Some(_)) | (Verb::Delete, None) => Ok(()),
-            (Verb::Add, None) if self.mask.len() >= most_masked(self.mtu) => Err(EditError::Full),
+            (Verb::Add, None) if self.mask.len() >= max_mask_entries(self.mtu) => Err(EditError::Full),
             (Verb::Add, None) => {
                 self.mask.push(directive.mac);
                 self.change(Change::Mask(self.mask.len()));
@@ -128,6 +131,6 @@ impl Target {
 }
 
 /// The most mask list entries that fit into an answer. The frame's length is counted as Linux and vblade count it.
-pub(super) fn most_masked(mtu: usize) -> usize {
+pub(super) fn max_mask_entries(mtu: usize) -> usize {
     (mtu.saturating_sub(ata::DATA) / Mask::DIRECTIVE).min(MAX_LIST)
 }

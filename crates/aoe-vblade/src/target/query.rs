@@ -1,4 +1,5 @@
-//! The config string: queries, changes, and advertisements.
+//! Answers AoE's config queries, by which hosts discover targets. A query can also test or set the target's **config
+//! string**: some bytes that hosts store in the target, and that mean nothing to the target itself.
 
 use nines_proto::aoe::config::{self, Config};
 use nines_proto::aoe::disk_id::DiskId;

@@ -48,6 +48,7 @@ pub enum Step<'f> {
 pub struct Pending {
     pub(super) header: Header,
     pub(super) registers: Registers,
+    /// How many bytes of data follow the registers in a successful answer.
     pub(super) data: usize,
 }
 

@@ -3,7 +3,7 @@
 
 use aoe_vblade::ata::Disk;
 use aoe_vblade::state_files::SavedTarget;
-use aoe_vblade::target::{Kept, Settings, Target, Unfit};
+use aoe_vblade::target::{InvalidState, Kept, Settings, Target};
 use nines_proto::aoe::control::Request;
 use nines_proto::aoe::{Address, Shelf, Slot};
 use nines_proto::mac::Mac;
@@ -23,7 +23,7 @@ pub fn run(input: &[u8]) {
     }
 }
 
-fn check(restore: impl Fn(&mut Target) -> Result<(), Unfit>) {
+fn check(restore: impl Fn(&mut Target) -> Result<(), InvalidState>) {
     let disk = Disk { sectors: 40, read_only: false, trim: true, identify: Box::new([0; 512]) };
     let address = Address { shelf: Shelf(7), slot: Slot(3) };
     let mac = Mac([2, 0, 0, 0, 0, 1]);

@@ -1,5 +1,5 @@
-//! Flushes. A flush makes all writes of an export durable that had ended when it began; see
-//! [`Commit`](crate::commit::Commit).
+//! Starts the flushes of the disks, and answers the requests that waited for them. A flush makes all writes of an
+//! export durable that had ended when it began. [`Commit`](crate::commit::Commit) decides when one is due.
 
 use std::io;
 
@@ -31,9 +31,10 @@ impl Requests {
     /// Starts the flushes that are due.
     pub(super) fn start_flushes(&mut self, exports: &mut Exports) {
         let mut dirty = std::mem::take(&mut self.dirty);
+        // An export stays on the list only while its flush waits for writes in flight.
         dirty.retain(|id| {
             if !exports[*id].commit.begin() {
-                return exports[*id].commit.lets_writes_go_first();
+                return exports[*id].commit.is_flush_delayed();
             }
             self.start_flush(exports, *id);
             false
@@ -46,6 +47,7 @@ impl Requests {
     fn start_flush(&mut self, exports: &mut Exports, id: ExportId) {
         let store = &exports[id].store;
         let job = Job::Sync { data: !store.syncs_timestamps() };
+        // The tokens below the number of frames belong to requests.
         let token = token(self.frames.count() + usize::from(id));
         if let Err(error) = self.frames.engine.start(store.file(), &job, token) {
             self.flush_ended(exports, id, Err(error));

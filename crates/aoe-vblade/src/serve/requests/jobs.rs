@@ -51,25 +51,30 @@ impl Requests {
 
     /// Returns the export of the last ready request if a request for the adjacent sectors is worth waiting for. `None`:
     /// the request does not fill its frame, so the transfer is complete, or the page cache may serve it.
-    pub fn continued_on(&self, exports: &Exports, interfaces: &Interfaces) -> Option<ExportId> {
-        let Request { export, interface, work, progress: 0, .. } = self.table[*self.ready.last()?]? else {
+    pub fn export_expecting_more(&self, exports: &Exports, interfaces: &Interfaces) -> Option<ExportId> {
+        let last = *self.ready.last()?;
+        let Request { export, interface, work, progress, .. } = self.table[last]?;
+        if progress != 0 {
             return None;
-        };
-        let waits = exports[export].store.asks_the_disk(matches!(work, Work::Write(_)));
-        let most = sectors_per_frame(interfaces[interface].link()?.mtu);
-        let fills_frame = work.extent()?.sectors == most;
-        (waits && fills_frame && self.frames.free() > 0).then_some(export)
+        }
+        let store = &exports[export].store;
+        let bypasses_cache =
+            if matches!(work, Work::Write(_)) { store.writes_bypass_cache() } else { store.reads_bypass_cache() };
+        let link = interfaces[interface].link()?;
+        let extent = work.extent()?;
+        let fills_frame = extent.sectors == sectors_per_frame(link.mtu);
+        if bypasses_cache && fills_frame && self.frames.free() > 0 { Some(export) } else { None }
     }
 
     /// Starts the requests that are ready. If some of them end at once, also starts those that waited for them.
     pub(super) fn start_ready(&mut self, exports: &mut Exports) {
         while !self.ready.is_empty() {
-            self.line_up();
+            self.sort_ready();
             let mut starting = std::mem::take(&mut self.spare.starting);
             std::mem::swap(&mut starting, &mut self.ready);
             let mut rest = &starting[..];
             while !rest.is_empty() {
-                let (together, others) = rest.split_at(self.side_by_side(rest));
+                let (together, others) = rest.split_at(self.count_mergeable(rest));
                 self.start_job(exports, together);
                 rest = others;
             }
@@ -80,19 +85,21 @@ impl Requests {
 
     /// Sorts the ready requests by sector if they came over several interfaces. A Linux host alternates between its
     /// interfaces frame by frame, but we read one interface after the other. Ready requests may run in any order.
-    pub fn line_up(&mut self) {
+    pub fn sort_ready(&mut self) {
         let table = &self.table;
         let interface = |frame: &FrameId| table[*frame].map(|request| request.interface);
         if self.ready.windows(2).any(|pair| interface(&pair[0]) != interface(&pair[1])) {
             self.ready.sort_unstable_by_key(|frame| {
                 let Request { export, work, .. } = table[*frame]?;
-                Some((export, matches!(work, Work::Write(_)), work.extent()?.first))
+                let extent = work.extent()?;
+                let is_write = matches!(work, Work::Write(_));
+                Some((export, is_write, extent.first))
             });
         }
     }
 
     /// How many requests from the start of `frames` can be merged into one job.
-    pub(super) fn side_by_side(&self, frames: &[FrameId]) -> usize {
+    pub(super) fn count_mergeable(&self, frames: &[FrameId]) -> usize {
         let joins = |pair: &[FrameId]| match (self.table[pair[0]], self.table[pair[1]]) {
             (Some(one), Some(next)) => one.joins(&next),
             _ => false,
@@ -107,7 +114,7 @@ impl Requests {
         let Export { store, commit, .. } = &mut exports[export];
         let shares_flush = match work {
             // This counts the write for the next choice.
-            Work::Write(_) => commit.joins_others(),
+            Work::Write(_) => commit.next_write_shares_flush(),
             Work::Read(_) | Work::Flush | Work::Trim => false,
         };
         let durability = store.durability(shares_flush);
@@ -127,7 +134,7 @@ impl Requests {
             Work::Read(extent) | Work::Write(extent) => {
                 let mut parts = std::mem::take(&mut self.spare.parts);
                 parts.extend(together.iter().filter_map(|frame| self.rest_of(*frame)));
-                if matches!(work, Work::Write(_)) && exports[export].store.asks_the_disk(true) {
+                if matches!(work, Work::Write(_)) && exports[export].store.writes_bypass_cache() {
                     pack(self.frames.engine.frames_mut(), &mut parts);
                 }
                 let offset = exports[export].store.position(extent.first) + progress as u64;

@@ -46,11 +46,11 @@ pub(super) struct Requests {
     /// The cached time. It is updated when frames or disk results arrive, and when answers are sent.
     now: Instant,
     /// Reusable lists, empty between two calls. They avoid a memory allocation for each request.
-    spare: Spare,
+    spare: ReusableLists,
 }
 
 #[derive(Debug)]
-struct Spare {
+struct ReusableLists {
     starting: Vec<FrameId>,
     parts: Vec<Part>,
     flushed: Vec<u32>,
@@ -67,7 +67,7 @@ impl Requests {
             dirty: Vec::with_capacity(count),
             answered: Vec::with_capacity(count),
             now: Instant::now(),
-            spare: Spare {
+            spare: ReusableLists {
                 starting: Vec::with_capacity(count),
                 parts: Vec::with_capacity(PARTS),
                 flushed: Vec::with_capacity(count),
@@ -87,9 +87,9 @@ impl Requests {
         self.now = Instant::now();
     }
 
-    /// Whether `is_meant` is true for any request.
-    pub fn any(&self, is_meant: impl Fn(&Request) -> bool) -> bool {
-        self.table.iter().any(is_meant)
+    /// Whether `is_selected` is true for any request.
+    pub fn any(&self, is_selected: impl Fn(&Request) -> bool) -> bool {
+        self.table.iter().any(is_selected)
     }
 
     /// Accepts the request in `frame`. It starts at once, or after the earlier requests that overlap it.
@@ -101,7 +101,8 @@ impl Requests {
             export.note_progress(self.now);
         }
         // A hung disk never frees its frames. Drop its new requests once it holds more frames than are still free.
-        if shares_frames && export.hangs(self.now) && export.clients.queued() > self.frames.free() {
+        let holds_too_many = export.clients.queued() > self.frames.free();
+        if shares_frames && export.hangs(self.now) && holds_too_many {
             export.clients.tally(client).ignored += 1;
             return self.frames.release(frame);
         }
@@ -123,11 +124,11 @@ impl Requests {
         }
     }
 
-    /// Drops the requests for which `is_meant` is true, unless they were submitted to the disk. They get no answer.
-    pub fn withdraw(&mut self, exports: &mut Exports, is_meant: impl Fn(&Exports, &Request) -> bool) {
+    /// Drops the requests for which `is_selected` is true, unless they were submitted to the disk. They get no answer.
+    pub fn withdraw(&mut self, exports: &mut Exports, is_selected: impl Fn(&Exports, &Request) -> bool) {
         for frame in (0..self.frames.count()).map(FrameId::from) {
             let Some(request) = self.table[frame] else { continue };
-            if request.begun || !is_meant(exports, &request) {
+            if request.begun || !is_selected(exports, &request) {
                 continue;
             }
             self.table[frame] = None;
@@ -137,7 +138,7 @@ impl Requests {
             self.frames.release(frame);
             // The request may be on the ready list, for example because this loop has dropped a request before it.
             self.ready.retain(|ready| *ready != frame);
-            self.release_behind(exports, request.export, frame);
+            self.unblock_overlapping(exports, request.export, frame);
         }
     }
 
@@ -156,7 +157,7 @@ impl Requests {
     /// # Errors
     /// The kernel refuses to wait, which should not happen.
     pub fn wait(&mut self) -> anyhow::Result<()> {
-        if self.frames.engine.flying() == 0 {
+        if self.frames.engine.in_flight() == 0 {
             return Ok(());
         }
         self.frames.engine.wait().context(self.frames.engine.kind())

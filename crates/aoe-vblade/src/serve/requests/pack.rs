@@ -1,4 +1,4 @@
-//! Copies the small parts of a merged write together.
+//! Copies the data of several small, adjacent write requests into one buffer before they go to the disk as one job.
 //!
 //! At MTU 1500 a page arrives in four frames. As one piece of memory it is cheaper for the kernel and for the disk: four
 //! pieces are pinned one by one, and Linux splits them into four commands for NVMe disks that allow no gaps.
@@ -13,10 +13,12 @@ const PACKED: usize = 8192;
 
 /// Appends small parts to the part before them. Each frame keeps its own data, so its request can be repeated alone.
 pub(super) fn pack(frames: &mut Frames, parts: &mut Vec<Part>) {
+    // `dedup_by` passes each part with the last part that it has kept, and removes it if the closure returns true.
     parts.dedup_by(|next, packed| {
         let length = next.range.len();
         let end = packed.range.end;
-        let fits = length <= SMALL && packed.range.len() + length <= PACKED && end + length <= frames.length();
+        let has_room = packed.range.len() + length <= PACKED && end + length <= frames.length();
+        let fits = length <= SMALL && has_room;
         if fits {
             let data = &mut [0; SMALL][..length];
             data.copy_from_slice(&frames.bytes(next.frame)[next.range.clone()]);

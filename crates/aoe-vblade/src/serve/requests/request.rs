@@ -1,4 +1,5 @@
-//! A request that has been parsed and is not answered yet.
+//! The record that the event loop keeps of each disk request, from its parsing to its answer, and the table of them
+//! all.
 
 use std::ops::{Index, IndexMut};
 use std::time::Instant;
@@ -113,13 +114,13 @@ impl Request {
     /// Whether `next` may follow this request in the same job.
     pub(super) fn joins(&self, next: &Self) -> bool {
         let whole = |request: &Self| request.progress == 0 && !request.alone;
-        let side_by_side = match (self.work, next.work) {
+        let is_adjacent = match (self.work, next.work) {
             (Work::Read(one), Work::Read(next)) | (Work::Write(one), Work::Write(next)) => {
                 one.range().end == next.first
             }
             _ => false,
         };
-        side_by_side && self.export == next.export && whole(self) && whole(next)
+        is_adjacent && self.export == next.export && whole(self) && whole(next)
     }
 }
 

@@ -1,4 +1,5 @@
-//! Handles the results of the disks, and sends the answers.
+//! Handles the results of disk jobs: repeats what was transferred only in part, lets a write wait for its flush, and
+//! queues and sends the answers.
 
 use std::io;
 use std::time::Instant;
@@ -38,6 +39,7 @@ impl Requests {
             self.read_clock();
         }
         for Done { token, result } in done.drain(..) {
+            // A request's token is its frame. A flush's token is the number of frames plus the id of its export.
             match (token as usize).checked_sub(self.frames.count()) {
                 Some(export) => self.flush_ended(exports, export.into(), result.map(drop)),
                 None => self.job_ended(exports, FrameId::from(token as usize), result),
@@ -126,8 +128,8 @@ impl Requests {
             request.begun = true;
             request.durability = durability;
             count(&mut exports[id], request.client, work);
-            self.release_behind(exports, id, frame);
-            next = self.take_repetition(frame);
+            self.unblock_overlapping(exports, id, frame);
+            next = self.take_retransmission(frame);
             if result.is_ok() && needs_flush {
                 self.await_flush(exports, id, frame);
             } else {
@@ -141,9 +143,11 @@ impl Requests {
     ///
     /// Linux repeats a late write ten times a second, and heeds only the answer to the last copy. If each copy went to a
     /// disk that takes a second for a write, that answer would come after ten seconds, when the host has given the disk up.
-    fn take_repetition(&mut self, frame: FrameId) -> Option<FrameId> {
+    fn take_retransmission(&mut self, frame: FrameId) -> Option<FrameId> {
         let last = *self.ready.last()?;
-        if self.written_by(last)? == self.written_by(frame)? { self.ready.pop() } else { None }
+        let waiting_write = self.written_by(last)?;
+        let finished_write = self.written_by(frame)?;
+        if waiting_write == finished_write { self.ready.pop() } else { None }
     }
 
     /// The export, the first sector and the data of the write in `frame`. `None`: it is no write.
@@ -153,7 +157,7 @@ impl Requests {
     }
 
     /// Marks as ready the requests that waited only for the request in `frame`.
-    pub(super) fn release_behind(&mut self, exports: &mut Exports, export: ExportId, frame: FrameId) {
+    pub(super) fn unblock_overlapping(&mut self, exports: &mut Exports, export: ExportId, frame: FrameId) {
         let ready = &mut self.ready;
         exports[export].order.done(token(frame), |request| ready.push(FrameId::from(request as usize)));
     }

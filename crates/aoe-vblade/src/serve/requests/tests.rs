@@ -214,12 +214,12 @@ fn neighbours_make_one_job_although_two_interfaces_take_turns() {
     let Some((mut server, folder)) = server() else { return };
     serve(&mut server, &[line(3, folder.path())]);
     let [first, third, second, fourth] = [8, 12, 10, 14].map(|sector| receive(&mut server, &write(ONE, sector, 2)));
-    server.requests.line_up();
+    server.requests.sort_ready();
     assert_eq!(ready(&server), [first, third, second, fourth], "one interface keeps its order");
     for frame in [second, fourth] {
         server.requests.table[frame].as_mut().unwrap().interface = 1.into();
     }
-    server.requests.line_up();
+    server.requests.sort_ready();
     assert_eq!(ready(&server), [first, second, third, fourth]);
-    assert_eq!(server.requests.side_by_side(ready(&server)), 4);
+    assert_eq!(server.requests.count_mergeable(ready(&server)), 4);
 }
