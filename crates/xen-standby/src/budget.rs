@@ -1,4 +1,5 @@
-//! Admits only as many feeds and twins as domain 0 can hold if all their guests burst at once.
+//! Keeps domain 0 from running out of memory. Each feed (on a guest's host) and each twin (on the standby host) buffers
+//! a checkpoint and disk writes there. So each must first reserve its worst case, and is refused if that does not fit.
 
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
@@ -11,41 +12,50 @@ use crate::disks::buffer::MAX_JOURNAL;
 use crate::message::MAX_CHECKPOINT;
 
 /// The journals of two epochs, in MiB.
-const JOURNALS: u64 = (2 * MAX_JOURNAL as u64) >> 20;
+const JOURNALS_MIB: u64 = (2 * MAX_JOURNAL as u64) >> 20;
 /// The buffer for a checkpoint keeps this many bytes after a larger one.
 pub const KEPT_CHECKPOINT_BYTES: usize = 32 << 20;
 
 /// The sum of all shares.
-static TAKEN: Mutex<Room> = Mutex::new(Room { memory: 0, files: 0 });
+static RESERVED: Mutex<Space> = Mutex::new(Space { memory: 0, files: 0 });
 
-/// MiB of domain 0's memory, and of /run.
+/// An amount of the two resources that are reserved.
 #[derive(Debug, Clone, Copy)]
-struct Room {
+struct Space {
+    /// MiB of domain 0's memory.
     memory: u64,
+    /// MiB of files in /run.
     files: u64,
 }
 
-/// Room that is reserved until this value is dropped.
+/// The reservation of one feed or twin. Dropping it frees the space.
 #[derive(Debug)]
-pub struct Share(Room);
+pub struct Share(Space);
 
 impl Share {
-    /// For a guest of `memory` MiB. A feed also has its journals as files in `folder`, which is in memory.
+    /// Reserves space for the feed of a guest with `memory` MiB. A feed also has its journals as files in `folder`,
+    /// which is in memory.
     pub fn of_feed(memory: u64, folder: &Path) -> anyhow::Result<Self> {
-        let files = statvfs(folder)?;
-        let host = Room { memory: sysinfo()?.ram_total() >> 20, files: (files.blocks() * files.fragment_size()) >> 20 };
-        Self::take(Room { memory: checkpoint(memory) + 2 * JOURNALS, files: JOURNALS }, host)
+        let file_system = statvfs(folder)?;
+        let file_system_bytes = file_system.blocks() * file_system.fragment_size();
+        let ram_bytes = sysinfo()?.ram_total();
+        let host = Space { memory: ram_bytes >> 20, files: file_system_bytes >> 20 };
+        let share = Space { memory: max_checkpoint_mib(memory) + 2 * JOURNALS_MIB, files: JOURNALS_MIB };
+        Self::take(share, host)
     }
 
+    /// Reserves space for the twin of a guest with `memory` MiB.
     pub fn of_twin(memory: u64) -> anyhow::Result<Self> {
-        let host = Room { memory: sysinfo()?.ram_total() >> 20, files: u64::MAX };
-        Self::take(Room { memory: checkpoint(memory) + JOURNALS, files: 0 }, host)
+        let ram_bytes = sysinfo()?.ram_total();
+        let host = Space { memory: ram_bytes >> 20, files: u64::MAX };
+        let share = Space { memory: max_checkpoint_mib(memory) + JOURNALS_MIB, files: 0 };
+        Self::take(share, host)
     }
 
-    /// A quarter of what the `host` has is left to its other work.
-    fn take(share: Room, host: Room) -> anyhow::Result<Self> {
-        let mut taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
-        let sum = Room { memory: taken.memory + share.memory, files: taken.files + share.files };
+    /// Reserves `share`, unless all shares together would need more than three quarters of what the `host` has.
+    fn take(share: Space, host: Space) -> anyhow::Result<Self> {
+        let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+        let sum = Space { memory: reserved.memory + share.memory, files: reserved.files + share.files };
         let memory = (sum.memory * 4).div_ceil(3);
         let files = (sum.files * 4).div_ceil(3);
         ensure!(
@@ -57,21 +67,21 @@ impl Share {
             files <= host.files,
             "/run is too small for buffered writes: mount -o remount,size={files}M /run, and see xen-standby(8)"
         );
-        *taken = sum;
+        *reserved = sum;
         Ok(Self(share))
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        let mut taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
-        taken.memory -= self.0.memory;
-        taken.files -= self.0.files;
+        let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+        reserved.memory -= self.0.memory;
+        reserved.files -= self.0.files;
     }
 }
 
 /// The most MiB of pages in a checkpoint of a guest that has `memory` MiB.
-fn checkpoint(memory: u64) -> u64 {
+fn max_checkpoint_mib(memory: u64) -> u64 {
     memory.min(MAX_CHECKPOINT as u64 >> 20)
 }
 
@@ -82,7 +92,7 @@ mod tests {
     #[test]
     fn shares_add_up_and_come_back() {
         let take = |[memory, files]: [u64; 2]| {
-            Share::take(Room { memory, files }, Room { memory: 2000, files: 200 }).map_err(|error| error.to_string())
+            Share::take(Space { memory, files }, Space { memory: 2000, files: 200 }).map_err(|error| error.to_string())
         };
         let feed = take([512, 128]).unwrap();
         assert!(take([512, 128]).unwrap_err().contains("size=342M"));

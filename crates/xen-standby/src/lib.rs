@@ -1,4 +1,5 @@
-//! Fault tolerance: a guest has a paused twin on another host, and goes on there without a boot when its host dies.
+//! Fault tolerance: a guest has a paused copy on another host, its **twin**, and goes on there without a boot when its
+//! host dies. On the guest's host, a thread called the **feed** keeps the twin up to date.
 //!
 //! `xl remus` suspends the guest several times a second, and writes what has changed: a **checkpoint**. The time between
 //! two checkpoints is an **epoch**. The guest's output of an epoch is held until the twin has the checkpoint at its end.

@@ -1,4 +1,5 @@
-//! Holds the packets that a guest sends.
+//! Holds back the packets that a guest sends until its twin has the next checkpoint. So no client sees a state that a
+//! failover would undo. The time between two checkpoints is an **epoch**.
 //!
 //! A filter on each of the guest's NICs sends them through an `ifb` device, whose queue is a `plug` (Linux,
 //! `net/sched/sch_plug.c`). All that is in the kernel, so the packets stay held if this program is killed.
@@ -18,7 +19,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// A classic BPF program that chooses the frames to hold: all but the questions and answers of ARP and of IPv6's neighbour
 /// discovery. Linux waits only 3 seconds for those, and then fails new connections with "No route to host". An announcement is
 /// held, because it would draw clients from another machine to a guest that cannot answer them.
-const HELD: [&str; 16] = [
+const HOLD_FILTER: [&str; 16] = [
     "40 0 0 12",        // Load the Ethernet type.
     "21 0 4 2054",      // If it is ARP,
     "32 0 0 28",        // load the sender's address,
@@ -39,7 +40,7 @@ const HELD: [&str; 16] = [
 
 /// `TCQ_PLUG_*` in Linux's `pkt_sched.h`.
 #[derive(Clone, Copy)]
-enum Order {
+enum PlugCommand {
     EndEpoch = 0,
     ReleaseEpoch = 1,
     ReleaseAll = 2,
@@ -48,7 +49,9 @@ enum Order {
 /// The queue of one guest.
 #[derive(Debug)]
 pub struct Plug {
+    /// The domain's id.
     id: u32,
+    /// The interface index of the `ifb` device.
     index: u32,
     netlink: OwnedFd,
 }
@@ -70,8 +73,9 @@ impl Plug {
         Ok(Self { id, index: if_nametoindex(&*device(id))?, netlink })
     }
 
+    /// Begins to send the guest's packets through the queue.
     pub fn hold(&self) -> anyhow::Result<()> {
-        let program = format!("{},{}", HELD.len(), HELD.join(","));
+        let program = format!("{},{}", HOLD_FILTER.len(), HOLD_FILTER.join(","));
         let queue = device(self.id);
         for nic in nics(self.id)? {
             let filter = ["filter", "add", "dev", &nic, "ingress", "pref", "1", "bpf", "bytecode", &program];
@@ -83,25 +87,29 @@ impl Plug {
 
     /// Later packets belong to the next epoch. The epoch before this one must have been released.
     pub fn end_epoch(&self) -> io::Result<()> {
-        self.order(Order::EndEpoch)
+        self.send_command(PlugCommand::EndEpoch)
     }
 
+    /// Lets the packets of the ended epoch leave.
     pub fn release_epoch(&self) -> io::Result<()> {
-        self.order(Order::ReleaseEpoch)
+        self.send_command(PlugCommand::ReleaseEpoch)
     }
 
-    /// As `tc qdisc change`, which takes too long to start for each epoch.
-    fn order(&self, order: Order) -> io::Result<()> {
+    /// Sends the netlink message of `tc qdisc change`, because starting tc for each epoch takes too long.
+    fn send_command(&self, command: PlugCommand) -> io::Result<()> {
         const NEW_QDISC: u32 = 36;
         const REQUEST_AND_ACKNOWLEDGE: u32 = 5;
         const ROOT: u32 = u32::MAX;
+        // `struct nlmsghdr`: length, type and flags, sequence number, port.
         let header = [60, NEW_QDISC | REQUEST_AND_ACKNOWLEDGE << 16, 0, 0];
+        // `struct tcmsg`: family, interface, handle, parent, info.
         let qdisc = [0, self.index, 0, ROOT, 0];
         // Each attribute begins with its length and its type: TCA_KIND, then TCA_OPTIONS.
-        let attributes = [9 | 1 << 16, u32::from_le_bytes(*b"plug"), 0, 12 | 2 << 16, order as u32, 0];
+        let attributes = [9 | 1 << 16, u32::from_le_bytes(*b"plug"), 0, 12 | 2 << 16, command as u32, 0];
         let message: Vec<u8> = header.into_iter().chain(qdisc).chain(attributes).flat_map(u32::to_le_bytes).collect();
         send(self.netlink.as_raw_fd(), &message, MsgFlags::empty())?;
 
+        // The answer is a header of four words, and then the negative error number.
         let mut answer = [[0; 4]; 5];
         recv(self.netlink.as_raw_fd(), answer.as_flattened_mut(), MsgFlags::empty())?;
         match i32::from_le_bytes(answer[4]) {
@@ -111,13 +119,13 @@ impl Plug {
     }
 }
 
-/// Releases all packets of the domain with this id, and holds no more. Works after any part of the steps above.
+/// Releases all packets of the domain with this id, and holds no more. Works however far `make` and `hold` came.
 pub fn release_all(id: u32) -> anyhow::Result<()> {
     if if_nametoindex(&*device(id)).is_err() {
         return Ok(());
     }
     // This fails if the queue was never made.
-    let _ = Plug::open(id)?.order(Order::ReleaseAll);
+    let _ = Plug::open(id)?.send_command(PlugCommand::ReleaseAll);
     for nic in nics(id)? {
         let filters = Program::named("tc").ask(&["filter", "show", "dev", &nic, "ingress"], COMMAND_TIMEOUT)?;
         if filters.contains(&device(id)) {
@@ -127,6 +135,7 @@ pub fn release_all(id: u32) -> anyhow::Result<()> {
     run("ip", &format!("link del {}", device(id)))
 }
 
+/// The name of the `ifb` device for the domain with this id.
 fn device(id: u32) -> String {
     format!("standby{id}")
 }

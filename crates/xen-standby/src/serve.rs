@@ -1,4 +1,5 @@
-//! The main loop: gives each guest of this host that wants one a twin, and takes the twins of other hosts.
+//! The daemon's main loop. It polls the cluster, and starts a feed (a thread that sends checkpoints) for each guest of
+//! this host that is to have a twin. It also accepts the feeds of other hosts, and keeps a twin for each in a thread.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
@@ -22,30 +23,36 @@ use xen_plan::Situation;
 use crate::Args;
 use crate::budget::Share;
 use crate::feed::guest::Guest;
-use crate::feed::link::CallOff;
-use crate::feed::{Failure, Feed, Order};
-use crate::rest::{self, Rest};
-use crate::twin::{self, Known, Reading};
+use crate::feed::link::Canceller;
+use crate::feed::{Failure, Feed, FeedPlan};
+use crate::rest::{self, Backoff};
+use crate::twin::{self, Reading, SharedReading};
 
 /// How often the cluster and the guards are read. Their changes send no event.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The same while no domain wants a twin.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The main thread's handle of a feed.
 struct RunningFeed {
+    /// The twin's host. Empty for a feed that only cleans up after a killed daemon.
     to: String,
-    call_off: Arc<CallOff>,
+    canceller: Arc<Canceller>,
     thread: JoinHandle<Option<Failure>>,
 }
 
 struct Daemon {
     args: Args,
     run: RunDir,
-    known: Known,
+    /// The cluster's state, for the threads that keep twins.
+    cluster: SharedReading,
     /// Open only while a domain of the cluster wants a twin.
     listener: Option<TcpListener>,
+    /// The feeds, by the name of their domain.
     feeds: BTreeMap<String, RunningFeed>,
-    rests: BTreeMap<String, Rest>,
+    /// When each domain may get its next twin.
+    backoffs: BTreeMap<String, Backoff>,
+    /// Limits the connections that have not authenticated yet.
     lobby: Lobby,
 }
 
@@ -57,13 +64,13 @@ pub fn serve(args: Args) -> anyhow::Result<Exit> {
     let mut daemon = Daemon {
         args,
         run,
-        known: Known::default(),
+        cluster: SharedReading::default(),
         listener: None,
         feeds: BTreeMap::new(),
-        rests: BTreeMap::new(),
+        backoffs: BTreeMap::new(),
         lobby: Lobby::default(),
     };
-    daemon.take_over()?;
+    daemon.clean_up_after_kill()?;
     Ready::new(args.ready_fd).announce()?;
 
     let mut logged = String::new();
@@ -76,8 +83,10 @@ pub fn serve(args: Args) -> anyhow::Result<Exit> {
         logged = trouble;
         pulse.beat();
 
-        let fds = [Some(signals.as_fd()), daemon.listener.as_ref().map(AsFd::as_fd)].into_iter().flatten();
-        let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
+        let mut fds = vec![PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
+        if let Some(listener) = &daemon.listener {
+            fds.push(PollFd::new(listener.as_fd(), PollFlags::POLLIN));
+        }
         let is_idle = daemon.listener.is_none() && daemon.feeds.is_empty() && logged.is_empty();
         let interval = if is_idle { IDLE_POLL_INTERVAL } else { POLL_INTERVAL };
         poll_until(&mut fds, Some(Instant::now() + interval))?;
@@ -90,7 +99,7 @@ pub fn serve(args: Args) -> anyhow::Result<Exit> {
 
     pulse.end();
     for feed in daemon.feeds.values() {
-        feed.call_off.because("xen-standby ends".into());
+        feed.canceller.cancel("xen-standby ends".into());
     }
     for feed in daemon.feeds.into_values() {
         feed.thread.join().map_err(|_| anyhow!("internal error: a thread that sends checkpoints has crashed"))?;
@@ -104,10 +113,10 @@ fn error_text(result: anyhow::Result<()>) -> String {
 }
 
 /// Serves one connection of another host's feed.
-fn serve_caller(stream: TcpStream, peer: SocketAddr, seat: Seat, run: &RunDir, known: &Known) {
+fn serve_caller(stream: TcpStream, peer: SocketAddr, seat: Seat, run: &RunDir, cluster: &SharedReading) {
     match twin::greet(stream, seat) {
         Ok(Some(session)) => {
-            if let Err(error) = twin::keep(run, session, known) {
+            if let Err(error) = twin::keep(run, session, cluster) {
                 log(format_args!("{peer}: {error:#}"));
             }
         }
@@ -118,7 +127,7 @@ fn serve_caller(stream: TcpStream, peer: SocketAddr, seat: Seat, run: &RunDir, k
 
 impl Daemon {
     /// Ends what a killed daemon has left.
-    fn take_over(&mut self) -> anyhow::Result<()> {
+    fn clean_up_after_kill(&mut self) -> anyhow::Result<()> {
         for name in self.run.with_mark(Mark::Standby)? {
             log(format_args!("{name}: has no twin: xen-standby was killed"));
             let guest = serde_json::from_str(&self.run.marked(&name, Mark::Standby).unwrap_or_default())?;
@@ -143,18 +152,18 @@ impl Daemon {
         let asked = Instant::now();
         let (status, entries, locks) = client.snapshot(keys::XEN)?;
         let situation = Situation::read(&status, &entries, &locks);
-        let mut known = self.known.lock().ok().context("internal error: a thread that keeps a twin has crashed")?;
-        *known = Reading { situation: situation.clone(), asked };
-        drop(known);
+        let mut cluster = self.cluster.lock().ok().context("internal error: a thread that keeps a twin has crashed")?;
+        *cluster = Reading { situation: situation.clone(), asked };
+        drop(cluster);
 
         for (name, feed) in &self.feeds {
             if let Some(why) = situation.why_no_twin(name, &feed.to) {
-                feed.call_off.because(why);
+                feed.canceller.cancel(why);
             }
         }
         let wanting: Vec<_> = situation.domains.keys().filter(|name| situation.wants_twin(name)).collect();
         let is_here = |name: &String| wanting.contains(&name) && situation.is_on(name, &situation.node);
-        self.rests.retain(|name, rest| is_here(name) && situation.domains[name].revision == rest.revision);
+        self.backoffs.retain(|name, backoff| is_here(name) && situation.domains[name].revision == backoff.revision);
         if wanting.is_empty() {
             self.listener = None;
         } else if self.listener.is_none() {
@@ -167,37 +176,38 @@ impl Daemon {
         }
 
         for (name, enrolled) in situation.domains.iter().filter(|(name, _)| is_here(name)) {
-            let mut rest = self.rests.remove(name).unwrap_or_else(|| Rest::new(enrolled.revision, Instant::now()));
+            let mut backoff =
+                self.backoffs.remove(name).unwrap_or_else(|| Backoff::new(enrolled.revision, Instant::now()));
             if !self.feeds.contains_key(name) {
-                self.begin_if_due(name, &mut rest, &status, &situation);
+                self.begin_if_due(name, &mut backoff, &status, &situation);
             }
-            self.rests.insert(name.clone(), rest);
+            self.backoffs.insert(name.clone(), backoff);
         }
-        rest::publish(&self.rests, &situation, &mut client)
+        rest::publish(&self.backoffs, &situation, &mut client)
     }
 
-    fn begin_if_due(&mut self, name: &str, rest: &mut Rest, status: &Status, situation: &Situation) {
-        if !rest.take_turn(Instant::now()) {
+    fn begin_if_due(&mut self, name: &str, backoff: &mut Backoff, status: &Status, situation: &Situation) {
+        if !backoff.start_attempt(Instant::now()) {
             return;
         }
         let why = error_text(self.begin(name, status, situation));
-        if !why.is_empty() && why != rest.why {
+        if !why.is_empty() && why != backoff.why {
             log(format_args!("{name}: has no twin: {why}"));
         }
-        rest.why = why;
+        backoff.why = why;
     }
 
-    /// Collects the feeds that have ended, and calls off those that are in the way of xen-domctl.
+    /// Collects the feeds that have ended, and cancels those that are in the way of xen-domctl.
     fn check_feeds(&mut self) {
         for (name, feed) in std::mem::take(&mut self.feeds) {
             if feed.thread.is_finished() {
-                if let Some(rest) = self.rests.get_mut(&name) {
-                    rest.note_end(&name, feed.thread.join().unwrap_or_default(), Instant::now());
+                if let Some(backoff) = self.backoffs.get_mut(&name) {
+                    backoff.note_end(&name, feed.thread.join().unwrap_or_default(), Instant::now());
                 }
                 continue;
             }
             if self.run.is_guarded(&name) {
-                feed.call_off.because("xen-domctl is at work on the domain".into());
+                feed.canceller.cancel("xen-domctl is at work on the domain".into());
             }
             self.feeds.insert(name, feed);
         }
@@ -216,16 +226,16 @@ impl Daemon {
         )?;
         self.run.mark(name, Mark::Standby, &serde_json::to_string(&guest)?)?;
         let order =
-            Order { from: status.node.clone(), to: to.into(), address, epoch: self.args.epoch, frontends, _share };
+            FeedPlan { from: status.node.clone(), to: to.into(), address, epoch: self.args.epoch, frontends, _share };
         self.start(name, guest, Some(order))
     }
 
-    fn start(&mut self, name: &str, guest: Guest, order: Option<Order>) -> anyhow::Result<()> {
+    fn start(&mut self, name: &str, guest: Guest, order: Option<FeedPlan>) -> anyhow::Result<()> {
         let to = order.as_ref().map(|order| order.to.clone()).unwrap_or_default();
-        let call_off = Arc::default();
-        let feed = Feed { run: self.run.clone(), name: name.into(), guest, call_off: Arc::clone(&call_off) };
+        let canceller = Arc::default();
+        let feed = Feed { run: self.run.clone(), name: name.into(), guest, canceller: Arc::clone(&canceller) };
         let thread = thread::Builder::new().name("feed".into()).spawn(move || feed.run(order.as_ref()))?;
-        self.feeds.insert(name.into(), RunningFeed { to, call_off, thread });
+        self.feeds.insert(name.into(), RunningFeed { to, canceller, thread });
         Ok(())
     }
 
@@ -241,9 +251,11 @@ impl Daemon {
         let callers = std::iter::from_fn(|| self.listener.as_ref()?.accept().ok());
         for (stream, peer) in callers.take(SEATS) {
             let run = self.run.clone();
-            let known = Arc::clone(&self.known);
+            let cluster = Arc::clone(&self.cluster);
             let started = self.lobby.enter(&stream, peer.ip()).and_then(|seat| {
-                thread::Builder::new().name("twin".into()).spawn(move || serve_caller(stream, peer, seat, &run, &known))
+                thread::Builder::new()
+                    .name("twin".into())
+                    .spawn(move || serve_caller(stream, peer, seat, &run, &cluster))
             });
             if let Err(error) = started {
                 warn_of_stranger(format_args!("{peer}: refused: {error}"));

@@ -1,4 +1,6 @@
-//! The writes that are answered and not on the volumes yet: those of the running epoch, and of the one before.
+//! Buffers the disk writes that the guest has got an answer for, but that may not reach its volumes before the twin has
+//! the next checkpoint. An **epoch** is the time between two checkpoints. The buffer has the writes of the running
+//! epoch, and those of the epoch that has just ended.
 //!
 //! Each epoch also has a journal in a file, so that the next run of this program finds its writes.
 
@@ -15,18 +17,21 @@ use super::pace::Pace;
 /// The most bytes in the journal of one epoch.
 pub const MAX_JOURNAL: usize = 64 << 20;
 
-/// The journals of one domain.
+/// The paths of a domain's two journal files: of the epoch that has ended, and of the running one.
 #[derive(Debug, Clone)]
 pub struct Files {
     pub ended: PathBuf,
     pub running: PathBuf,
 }
 
+/// The writes and flushes of one epoch.
 #[derive(Debug, Default)]
 pub struct Epoch {
+    /// The same bytes as in the epoch's file, in the format of [`journal`].
     pub journal: Vec<u8>,
     /// Where the newest data of each sector is in the journal.
     sectors: HashMap<Place, usize>,
+    /// How many writes and flushes the journal has.
     requests: u32,
 }
 
@@ -38,10 +43,11 @@ impl Epoch {
     }
 }
 
+/// The buffered writes for all volumes of one guest.
 #[derive(Debug)]
 pub struct Buffer {
     files: Files,
-    /// `None` after a write to it has failed, which may have left half an entry.
+    /// The journal file of the running epoch. `None` after a write to it has failed, which may have left half an entry.
     file: Option<File>,
     running: Epoch,
     ended: Arc<Epoch>,
@@ -49,6 +55,7 @@ pub struct Buffer {
 }
 
 impl Buffer {
+    /// Creates an empty buffer and its first journal file. `epoch` is the planned length of an epoch.
     pub fn new(files: Files, epoch: Duration) -> io::Result<Self> {
         let file = File::create_new(&files.running)?;
         Ok(Self { files, file: Some(file), running: Epoch::default(), ended: Arc::default(), pace: Pace::new(epoch) })
@@ -70,7 +77,9 @@ impl Buffer {
 
         epoch.journal.extend(entry);
         let end = epoch.journal.len();
-        epoch.sectors.extend(places(first).zip((end - data.len()..end).step_by(SECTOR)));
+        // The data is at the end of its entry.
+        let offsets_in_journal = (end - data.len()..end).step_by(SECTOR);
+        epoch.sectors.extend(places(first).zip(offsets_in_journal));
         epoch.requests += 1;
         Ok(self.pace.delay(Instant::now(), data.len(), epoch.requests, end))
     }
@@ -88,6 +97,7 @@ impl Buffer {
 
     /// Later writes belong to the next epoch. The epoch before this one must be on the volumes.
     pub fn end_epoch(&mut self) -> io::Result<()> {
+        // This closes the file, and fails if an earlier write to it has failed.
         self.file.take().ok_or(io::ErrorKind::StorageFull)?;
         fs::rename(&self.files.running, &self.files.ended)?;
         self.file = Some(File::create_new(&self.files.running)?);
@@ -99,7 +109,7 @@ impl Buffer {
         Arc::clone(&self.ended)
     }
 
-    /// The epoch that has ended is on the volumes, which `took` so long.
+    /// Drops the ended epoch, whose writes are now on the volumes. `took` is how long writing them has taken.
     pub fn forget_ended(&mut self, took: Duration) -> io::Result<()> {
         self.pace.learn(took, self.ended.requests);
         self.ended = Arc::default();

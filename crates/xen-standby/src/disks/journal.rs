@@ -1,7 +1,10 @@
-//! A guest's writes and flushes, in the order in which they were answered, and how they get to the disks.
+//! The journal of a guest's buffered disk writes: its format, and the functions that write it to the volumes. It has
+//! the writes and flushes in the order in which they were answered. The guest's host applies it after each checkpoint,
+//! and the twin's host replays the last one after a failover.
 //!
-//! An entry is a volume's index (one byte), an offset (8 bytes), a length (4 bytes) and that many bytes of data. Numbers are
-//! big-endian, and multiples of a sector. An entry without data is a flush. The writes between two flushes are a **batch**.
+//! An entry is a volume's index (one byte), an offset (8 bytes), a length (4 bytes) and that many bytes of data.
+//! Numbers are big-endian, and multiples of a sector. An entry without data is a flush. The writes between two flushes
+//! are a **batch**.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,10 +15,12 @@ pub const SECTOR: usize = 512;
 /// The most sectors in one request to a disk.
 const MAX_RUN_SECTORS: usize = 2048;
 
-/// A volume's index, and the offset of a sector in it.
+/// Where a sector is: the index of its volume, and its offset in that volume in bytes.
 pub type Place = (u8, u64);
+/// The newest data of each sector that was written between two flushes.
 pub type Batch<'a> = BTreeMap<Place, &'a [u8]>;
 
+/// A disk that a journal can be applied to. The tests have one in memory.
 pub trait Volume {
     fn read(&self, offset: u64, length: u64) -> io::Result<Vec<u8>>;
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
@@ -36,6 +41,7 @@ impl Volume for Disk {
     }
 }
 
+/// Encodes a write of `data`, or a flush if `data` is empty.
 #[must_use]
 pub fn entry((volume, offset): Place, data: &[u8]) -> Vec<u8> {
     let length = u32::try_from(data.len()).expect("the kernel's requests are shorter");
@@ -60,7 +66,8 @@ pub fn batches(mut journal: &[u8], volumes: usize) -> io::Result<Vec<Batch<'_>>>
         if usize::from(volume) >= volumes || !is_aligned || i64::try_from(offset).is_err() {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the journal of the guest's writes is damaged"));
         }
-        if data.is_empty() && !batch.is_empty() {
+        let is_flush = data.is_empty();
+        if is_flush && !batch.is_empty() {
             all.push(std::mem::take(&mut batch));
         }
         batch.extend(places(place).zip(data.chunks(SECTOR)));
@@ -71,22 +78,39 @@ pub fn batches(mut journal: &[u8], volumes: usize) -> io::Result<Vec<Batch<'_>>>
     Ok(all)
 }
 
+/// Splits the first entry off the journal. `None`: no whole entry is left.
 fn take_entry<'a>(journal: &mut &'a [u8]) -> Option<(Place, &'a [u8])> {
     let volume = *journal.split_off_first()?;
     let offset = u64::from_be_bytes(journal.split_off(..8)?.try_into().ok()?);
     let length = u32::from_be_bytes(journal.split_off(..4)?.try_into().ok()?);
-    Some(((volume, offset), journal.split_off(..length as usize)?))
+    let data = journal.split_off(..length as usize)?;
+    Some(((volume, offset), data))
 }
 
-/// Groups neighbouring sectors. Each group comes with the place of its first sector.
-fn runs<T>(sectors: &BTreeMap<Place, T>) -> Vec<(Place, Vec<&T>)> {
-    let mut runs: Vec<(Place, Vec<&T>)> = Vec::new();
-    for (place, value) in sectors {
+/// Consecutive sectors of one volume, with a value for each.
+struct Run<'a, T> {
+    volume: u8,
+    /// The offset of the first sector, in bytes.
+    offset: u64,
+    values: Vec<&'a T>,
+}
+
+impl<T> Run<'_, T> {
+    /// Whether the sector at `place` follows this run, and the run has room for it.
+    fn can_append(&self, place: Place) -> bool {
+        let length = self.values.len();
+        length < MAX_RUN_SECTORS && places((self.volume, self.offset)).nth(length) == Some(place)
+    }
+}
+
+/// Groups consecutive sectors, so that one request can read or write each group.
+fn runs<T>(sectors: &BTreeMap<Place, T>) -> Vec<Run<'_, T>> {
+    let mut runs: Vec<Run<'_, T>> = Vec::new();
+    for (&place, value) in sectors {
+        let (volume, offset) = place;
         match runs.last_mut() {
-            Some((first, run)) if run.len() < MAX_RUN_SECTORS && places(*first).nth(run.len()) == Some(*place) => {
-                run.push(value);
-            }
-            _ => runs.push((*place, vec![value])),
+            Some(run) if run.can_append(place) => run.values.push(value),
+            _ => runs.push(Run { volume, offset, values: vec![value] }),
         }
     }
     runs
@@ -98,12 +122,11 @@ fn runs<T>(sectors: &BTreeMap<Place, T>) -> Vec<(Place, Vec<&T>)> {
 /// A volume fails.
 pub fn apply(batches: &[Batch<'_>], volumes: &[impl Volume]) -> io::Result<()> {
     for batch in batches {
-        for of_volume in runs(batch).chunk_by(|((one, _), _), ((next, _), _)| one == next) {
-            let ((index, _), _) = of_volume[0];
-            let volume = &volumes[usize::from(index)];
-            for ((_, offset), run) in of_volume {
-                let sectors: Vec<&[u8]> = run.iter().map(|sector| **sector).collect();
-                volume.write(*offset, &sectors.concat())?;
+        for runs_of_volume in runs(batch).chunk_by(|one, next| one.volume == next.volume) {
+            let volume = &volumes[usize::from(runs_of_volume[0].volume)];
+            for run in runs_of_volume {
+                let sectors: Vec<&[u8]> = run.values.iter().map(|sector| **sector).collect();
+                volume.write(run.offset, &sectors.concat())?;
             }
             volume.flush()?;
         }
@@ -134,16 +157,21 @@ fn count_applied(batches: &[Batch<'_>], volumes: &[impl Volume]) -> io::Result<u
         }
     }
 
-    // If a sector lacks what a batch wrote, the work cannot go on after that batch, up to one whose data it has.
-    // For each batch, this is how many such stretches begin there, less how many end there.
+    // A sector that lacks the data of a batch rules out a range of results: all that count this batch as applied, until
+    // the next batch that writes the sector. `changes` is a difference array of these ranges: for each possible result,
+    // how many ranges begin there, less how many end there.
     let mut changes = vec![0i64; batches.len() + 2];
-    for (first, run) in runs(&versions) {
-        let (volume, offset) = first;
-        let found = volumes[usize::from(volume)].read(offset, (run.len() * SECTOR) as u64)?;
-        for (index, (place, numbers)) in places(first).zip(run).enumerate() {
+    for Run { volume, offset, values } in runs(&versions) {
+        let found = volumes[usize::from(volume)].read(offset, (values.len() * SECTOR) as u64)?;
+        for (index, (place, numbers)) in places((volume, offset)).zip(values).enumerate() {
             let lacks = |number: usize| found.chunks(SECTOR).nth(index) != Some(batches[number][&place]);
             for (at, number) in numbers.iter().enumerate().filter(|(_, number)| lacks(**number)) {
-                let end = numbers.get(at + 1).map_or(batches.len() + 1, |next| next + usize::from(lacks(*next)));
+                let end = match numbers.get(at + 1) {
+                    Some(&next) if lacks(next) => next + 1,
+                    // The next batch may have been interrupted after it had overwritten this sector.
+                    Some(&next) => next,
+                    None => batches.len() + 1,
+                };
                 changes[number + 1] += 1;
                 changes[end] -= 1;
             }

@@ -1,8 +1,11 @@
-//! Holds the writes of a guest.
+//! Keeps a guest's disk writes off its volumes until its twin has the next checkpoint. Otherwise the twin would find
+//! disks that are newer than its memory after a failover.
 //!
 //! A write cannot simply wait for its checkpoint. Linux freezes all its tasks before it is suspended, and a task that
 //! waits for a write does not freeze, so that checkpoint would never come. Therefore a write is answered from a buffer,
-//! and travels with the checkpoint. Nobody outside hears of it before it is durable, because packets are released last.
+//! and travels with the checkpoint. No client hears of it before it is durable, because packets are released last.
+//!
+//! Each volume's requests reach this program through an NBD device, and a thread for each volume answers them.
 
 pub(crate) mod buffer;
 mod gate;
@@ -56,8 +59,9 @@ struct ServerThread {
 impl Disks {
     /// Makes the devices for the volumes with these `uuids`. No request enters them yet.
     ///
-    /// They serve only while the folder `back_end` exists. After a reboot the guest has new NICs, whose packets are not
-    /// held. So it must not get to read its disks before its twin is given up.
+    /// They serve only while `back_end` exists, the sysfs folder of one of the guest's disks, which is gone after a
+    /// reboot. A rebooted guest has new NICs, whose packets are not held. So it must not get to read its disks before
+    /// its twin is given up.
     pub fn make(
         run: &RunDir,
         domain: &str,
@@ -70,13 +74,13 @@ impl Disks {
         let buffer = Arc::new(Mutex::new(Buffer::new(files(run, domain), epoch)?));
         let mut disks = Self { gates, volumes, buffer, servers: Vec::new() };
         for (at, gate) in disks.gates.iter().enumerate() {
-            let (ours, kernels) = UnixStream::pair()?;
+            let (our_end, kernel_end) = UnixStream::pair()?;
             let volumes = Arc::clone(&disks.volumes);
             let buffer = Arc::clone(&disks.buffer);
             let back_end = back_end.to_owned();
             let index = at.try_into()?;
             let size = volumes[at].size();
-            let socket = ours.try_clone()?;
+            let socket = our_end.try_clone()?;
             let serve = move || loop {
                 let server = Server { index, volume: &volumes[at], size, buffer: &buffer };
                 if let Err(error) = server.answer(&socket, || back_end.exists()) {
@@ -85,15 +89,16 @@ impl Disks {
                 }
             };
             let thread = thread::Builder::new().name("disk".into()).spawn(serve)?;
-            disks.servers.push(ServerThread { socket: ours, thread });
+            disks.servers.push(ServerThread { socket: our_end, thread });
 
             let block = blk::logical_block_size(&File::open(gate.behind()?)?)?;
-            let nbd = blk::nbd::attach(&kernels, size + 2 * MARGIN, block).context("cannot attach an NBD device")?;
+            let nbd = blk::nbd::attach(&kernel_end, size + 2 * MARGIN, block).context("cannot attach an NBD device")?;
             gate.prepare(&nbd, size)?;
         }
         Ok(disks)
     }
 
+    /// Begins to buffer the guest's writes.
     pub fn hold(&self) -> io::Result<()> {
         self.gates.iter().try_for_each(Gate::divert)?;
         // The twin relies on the earlier writes, and the guest's own flushes end in the buffer now.
@@ -115,7 +120,8 @@ impl Disks {
     pub fn release_epoch(&self) -> io::Result<()> {
         let epoch = self.buffer().ended();
         let began = Instant::now();
-        journal::apply(&journal::batches(&epoch.journal, self.volumes.len())?, &self.volumes)?;
+        let batches = journal::batches(&epoch.journal, self.volumes.len())?;
+        journal::apply(&batches, &self.volumes)?;
         self.buffer().forget_ended(began.elapsed())
     }
 }

@@ -1,4 +1,7 @@
-//! Answers the kernel's requests for one volume, in the transmission phase of the NBD protocol.
+//! A minimal NBD server, through which this program gets a guest's requests for one volume from the kernel. Writes and
+//! flushes go into the buffer. Reads come from the volume, overlaid with newer data from the buffer.
+//!
+//! Only the protocol's transmission phase is needed, because the kernel gets a socket that is connected already.
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -11,7 +14,8 @@ use super::locked;
 /// The device has this many bytes of zeros before and after the volume. So neither the kernel nor udev finds the
 /// guest's partitions, arrays or volume groups in it.
 pub const MARGIN: u64 = 8 << 20;
-const REPLY: u32 = 0x6744_6698;
+const REPLY_MAGIC: u32 = 0x6744_6698;
+// NBD's commands.
 const READ: u64 = 0;
 const WRITE: u64 = 1;
 const FLUSH: u64 = 3;
@@ -21,17 +25,20 @@ fn big_endian(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
+/// Answers the requests for one volume.
 pub struct Server<'a, V> {
+    /// The volume's index among the guest's disks.
     pub index: u8,
     pub volume: &'a V,
-    /// In bytes.
+    /// The size of the volume, in bytes.
     pub size: u64,
     pub buffer: &'a Mutex<Buffer>,
 }
 
 impl<V: Volume> Server<'_, V> {
-    /// Answers one request, if `is_wanted` once it has come. No error is ever answered: the caller closes the socket, and
-    /// the request then waits in the volume's gate.
+    /// Waits for one request and answers it. Fails instead if `is_wanted` returns false when the request has come.
+    ///
+    /// No error is ever answered: the caller closes the socket, and the request then waits in the volume's gate.
     pub fn answer(&self, mut socket: &UnixStream, is_wanted: impl Fn() -> bool) -> io::Result<()> {
         let mut request = [0; 28];
         socket.read_exact(&mut request)?;
@@ -40,10 +47,14 @@ impl<V: Volume> Server<'_, V> {
         }
 
         let command = big_endian(&request[6..8]);
+        let handle = &request[8..16];
+        let device_offset = big_endian(&request[16..24]);
         let bytes = big_endian(&request[24..28]);
         let length = usize::try_from(bytes).map_err(io::Error::other)?;
-        let offset = big_endian(&request[16..24]).checked_sub(MARGIN).filter(|offset| offset + bytes <= self.size);
-        let mut reply = [&REPLY.to_be_bytes(), &[0; 4], &request[8..16]].concat();
+        // The offset in the volume. `None`: the request reaches into a margin.
+        let offset = device_offset.checked_sub(MARGIN).filter(|offset| offset + bytes <= self.size);
+        // The four zeros are the error number.
+        let mut reply = [&REPLY_MAGIC.to_be_bytes(), &[0; 4], handle].concat();
         match (command, offset) {
             (READ, None) => reply.resize(reply.len() + length, 0),
             (READ, Some(offset)) => reply.extend(self.read(offset, length)?),
@@ -70,6 +81,7 @@ impl<V: Volume> Server<'_, V> {
         Ok(data)
     }
 
+    /// Buffers a write, or a flush if `data` is empty. Then sleeps, so that the guest cannot fill the buffer too fast.
     fn take(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let delay = locked(self.buffer).take((self.index, offset), data)?;
         std::thread::sleep(delay);

@@ -1,5 +1,6 @@
-//! Decides how long the answer to a write is delayed. The buffer is faster than any disk, so a guest could otherwise fill
-//! its journal at once, or ask for minutes of flushes in one epoch.
+//! Throttles a guest's buffered disk writes, by delaying their answers. The buffer is faster than any disk, so a guest
+//! could otherwise fill its journal at once, or ask for minutes of flushes in one epoch (the time between two
+//! checkpoints).
 
 use std::time::{Duration, Instant};
 
@@ -15,15 +16,16 @@ const BURST: usize = MAX_JOURNAL / 8;
 /// longer time would keep a task in a large fsync beyond the feed's timeout.
 const JOURNAL_TIME_MARGIN: Duration = Duration::from_secs(4);
 
+/// The rate limit for all disks of one guest.
 #[derive(Debug)]
 pub struct Pace {
     /// How long the volumes take for a request.
     request: Duration,
     /// The shortest time in which a guest may fill its journal.
     fill_time: Duration,
-    /// When the bytes of all disks so far have taken their time.
+    /// When the bytes written so far would be done at the allowed rate.
     due: Instant,
-    /// The guest can send nothing new, and its checkpoint waits for the answers.
+    /// The guest is suspended for a checkpoint, which waits for the outstanding answers. So nothing is delayed.
     pub is_suspended: bool,
 }
 
@@ -42,7 +44,8 @@ impl Pace {
         if self.is_suspended {
             return Duration::ZERO;
         }
-        let share = bytes.min(length.saturating_sub(BURST)) as f64 / (MAX_JOURNAL - BURST) as f64;
+        let limited_bytes = bytes.min(length.saturating_sub(BURST));
+        let share = limited_bytes as f64 / (MAX_JOURNAL - BURST) as f64;
         self.due = self.due.max(now) + self.fill_time.mul_f64(share);
         let for_bytes = self.due - now;
         let for_requests = if self.request * requests > MAX_BACKLOG_TIME { self.request } else { Duration::ZERO };

@@ -13,9 +13,11 @@ use super::link::Link;
 use super::record::quorate_client;
 use super::remus::{Part, Remus};
 
-/// A shorter pause is like that of any checkpoint, and is not booked.
+/// A shorter pause of the guest is like that of any checkpoint, and is not recorded as downtime.
 const MIN_BOOKED_PAUSE: Duration = Duration::from_secs(1);
 
+/// Sends the first checkpoint, which has all memory, and waits until the twin has it. `limit` is the longest pause
+/// that the guest may have.
 pub fn send(
     name: &str,
     mut remus: Remus,
@@ -27,7 +29,11 @@ pub fn send(
     let mut copied = remus.checkpoint(|part| {
         let (Part::Memory(bytes) | Part::State(bytes)) = part;
         pacer.follow(bytes).map_err(anyhow::Error::msg)?;
-        if let Part::Memory(_) = part { link.send_first(bytes, pacer.deadline()) } else { Ok(()) }
+        match part {
+            Part::Memory(_) => link.send_first(bytes, pacer.deadline()),
+            // The twin never runs from the first copy, so it needs no state of the CPUs yet.
+            Part::State(_) => Ok(()),
+        }
     });
     if copied.is_err() && pacer.deadline().is_some_and(|deadline| deadline <= Instant::now()) {
         copied = Err(anyhow::Error::msg(pacer.overdue()));
@@ -37,7 +43,7 @@ pub fn send(
     if let Some(pause) = pacer.pause().filter(|pause| pause.length >= MIN_BOOKED_PAUSE) {
         log(format_args!("{name}: stood still for {:.2} s for a new twin", pause.length.as_secs_f64()));
         let name = name.to_owned();
-        // The guest would wait for the cluster's answer, in this suspension or in its next one.
+        // A thread records the pause in the cluster. Otherwise the suspended guest would wait for the cluster's answer.
         thread::Builder::new().name("pause".into()).spawn(move || {
             let client = quorate_client().context("the cluster has no majority");
             let booked = client.and_then(|mut client| pause.book(&mut client, &name));
@@ -52,6 +58,7 @@ pub fn send(
     Ok(remus)
 }
 
+/// Waits at most `limit` until the twin has received the whole copy.
 fn confirm(link: &mut Link, limit: Duration) -> anyhow::Result<()> {
     let deadline = Instant::now() + limit;
     match link.end_first(deadline) {

@@ -1,4 +1,5 @@
-//! What a feed has to know about its guest.
+//! The running guest, as its feed (the thread that sends its checkpoints) sees it. This file checks that the guest can
+//! have a twin, and makes sure that it runs again when the feed ends.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -27,7 +28,8 @@ const XL_EXIT_TIMEOUT: Duration = Duration::from_secs(130);
 /// xl may be the child of a killed daemon, so its end sends no event.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The text of the domain's mark, from which the next daemon ends the feed of a killed one.
+/// What is needed to end a feed in order. It is also saved in a file, `Mark::Standby`, so that the next daemon can end
+/// the feed of a killed one.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Guest {
     pub id: u32,
@@ -38,7 +40,8 @@ pub struct Guest {
 }
 
 impl Guest {
-    /// Checks that the running domain can have a twin now. The caller has the domain's guard.
+    /// Checks that the running domain can have a twin now, and returns it with the front ends of its disks. The caller
+    /// has the domain's guard.
     pub fn find(run: &RunDir, name: &str) -> anyhow::Result<(Self, Vec<Frontend>)> {
         let domain = run.require(name)?;
         let control = Control::open()?;
@@ -46,8 +49,10 @@ impl Guest {
         let volumes = standby::disks(&domain)?.into_iter().map(|path| mirrored(&control, path));
         let volumes = volumes.collect::<anyhow::Result<Vec<_>>>()?;
 
-        let rows = Identity::of(run, name)?.among(&Xl::from_env().list()?);
+        let identity = Identity::of(run, name)?;
+        let rows = identity.among(&Xl::from_env().list()?);
         let [row] = &rows[..] else { bail!("the guest does not run") };
+        // The last four letters of the state stand for paused, shut down, crashed and dying.
         ensure!(
             row.name == name && row.state.ends_with("----"),
             "xl lists the guest as {}, in the state {}",
@@ -64,6 +69,7 @@ impl Guest {
         Ok((Self { id: row.id, memory: row.memory, volumes }, disks))
     }
 
+    /// The guest's line in `xl list`.
     pub fn row(&self) -> anyhow::Result<Row> {
         Xl::from_env().list()?.into_iter().find(|row| row.id == self.id).context("the guest does not run")
     }
@@ -79,6 +85,7 @@ impl Guest {
         lifted
     }
 
+    /// Waits until `xl remus` has ended, and returns whether the guest is suspended then.
     fn stays_suspended(&self, name: &str) -> anyhow::Result<bool> {
         let polling = Polling::new(XL_EXIT_TIMEOUT, POLL_INTERVAL);
         loop {

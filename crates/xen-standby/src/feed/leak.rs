@@ -1,4 +1,5 @@
-//! Decides when the memory leak of `xl remus` calls for a new twin.
+//! Works around a memory leak of `xl remus`: decides when it has to be restarted. That **renews** the twin, because
+//! each new `xl remus` begins with a copy of all memory.
 //!
 //! libxl frees what an operation has allocated only at its end, and Remus is one endless operation. So xl grows by 4 KiB
 //! with each checkpoint. It also slows down, because each allocation searches the list of all (`libxl__ptr_add`).
@@ -11,17 +12,22 @@ use xen_host::monitor;
 const MAX_LOG_BYTES: u64 = 1 << 20;
 /// The size of xl at which its twin is renewed, in MiB.
 const RENEWAL_MIB: u64 = 32;
-/// Without a majority a renewal stops the guest's output, so it is put off until xl has this size.
+/// While the cluster has no majority, a renewal stops the guest's output. So it is put off until xl has this size.
 const FORCED_RENEWAL_MIB: u64 = 128;
 
+/// The error that asks for a renewal. It has xl's size in MiB.
 #[derive(Debug, thiserror::Error)]
 #[error("xl remus has grown to {0} MiB")]
 pub struct Leaked(u64);
 
-/// `status` is the text of xl's `/proc/PID/status`.
+/// Fails if xl has grown so much that the twin must be renewed. `status` is the text of xl's `/proc/PID/status`.
 pub fn check(status: &str, has_majority: impl FnOnce() -> bool) -> Result<(), Leaked> {
-    let sizes = status.lines().filter_map(|line| line.strip_prefix("RssAnon:").or(line.strip_prefix("VmSwap:")));
-    let kib: u64 = sizes.filter_map(|size| size.trim_end_matches("kB").trim().parse::<u64>().ok()).sum();
+    let mut kib: u64 = 0;
+    for line in status.lines() {
+        if let Some(("RssAnon" | "VmSwap", size)) = line.split_once(':') {
+            kib += size.trim_end_matches("kB").trim().parse::<u64>().unwrap_or(0);
+        }
+    }
     let mib = kib >> 10;
     if mib < RENEWAL_MIB {
         return Ok(());

@@ -1,4 +1,5 @@
-//! A feed's connection to its twin.
+//! The encrypted TCP connection over which a guest's host sends checkpoints to the twin's host, and gets the
+//! confirmations. [`crate::message`] describes what is sent.
 
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -14,24 +15,28 @@ use crate::message::{Kind, PURPOSE, Start};
 const BUILD_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long output may wait for a silent twin or guest. A silent disk has as long, see aoe.conf.
 pub const HOLD_TIMEOUT: Duration = Duration::from_secs(8);
-/// The bytes of the first copy between two receipts. TCP alone would queue gigabytes of packed zeros, which the twin would
-/// work through while the guest is suspended.
+/// Flow control for the first copy of the memory: after this many bytes the twin is asked for a receipt. TCP alone
+/// would queue gigabytes of compressed zeros, which the twin would work through while the guest is suspended.
 const RECEIPT_BYTES: usize = 2 * PIECE;
+/// Sending stops while more receipts than this are outstanding.
 const MAX_AWAITED_RECEIPTS: usize = 4;
 
-/// Lets the daemon end a feed, even while that waits for its twin.
+/// Lets the daemon's main thread cancel a feed. It shuts the connection down, which also ends a wait for the twin.
 #[derive(Debug, Default)]
-pub struct CallOff {
-    why: OnceLock<String>,
+pub struct Canceller {
+    /// The reason for the cancellation, once there is one.
+    reason: OnceLock<String>,
     stream: Mutex<Option<TcpStream>>,
 }
 
-impl CallOff {
-    pub fn because(&self, why: String) {
-        self.why.get_or_init(|| why);
+impl Canceller {
+    /// Cancels the feed. Only the first reason is kept.
+    pub fn cancel(&self, reason: String) {
+        self.reason.get_or_init(|| reason);
         self.close();
     }
 
+    /// Shuts the present connection down, without cancelling the feed.
     pub fn close(&self) {
         self.replace(None);
     }
@@ -46,15 +51,21 @@ impl CallOff {
         }
     }
 
+    /// Fails with the reason if the feed has been cancelled.
     pub fn check(&self) -> anyhow::Result<()> {
-        self.why.get().map_or(Ok(()), |why| Err(anyhow!("{why}")))
+        match self.reason.get() {
+            Some(reason) => Err(anyhow!("{reason}")),
+            None => Ok(()),
+        }
     }
 }
 
+/// The feed's end of the connection.
 #[derive(Debug)]
 pub struct Link {
     outlet: Outlet,
     answers: Receiver,
+    /// A reusable buffer for the piece of memory that is being sent.
     piece: Vec<u8>,
     /// The bytes that were sent since the last request for a receipt.
     bytes_since_request: usize,
@@ -63,12 +74,13 @@ pub struct Link {
 }
 
 impl Link {
-    pub fn open(address: SocketAddr, start: &Start, call_off: &CallOff) -> anyhow::Result<Self> {
+    /// Connects to the twin's host, sends `start`, and waits until that host has accepted the twin.
+    pub fn open(address: SocketAddr, start: &Start, canceller: &Canceller) -> anyhow::Result<Self> {
         let key = Key::load(&cluster_conf::file::key(&cluster_conf::file::path())?)?;
         let stream = TcpStream::connect_timeout(&address, HOLD_TIMEOUT)
             .context("xen-standby on the twin's host does not answer")?;
-        call_off.replace(Some(stream.try_clone()?));
-        call_off.check()?;
+        canceller.replace(Some(stream.try_clone()?));
+        canceller.check()?;
         stream.set_nodelay(true)?;
         nines_sys::tcp::end_after_silence(&stream, crate::SILENCE_TIMEOUT_SECONDS)?;
         xen_wire::give_way(&stream);
@@ -150,6 +162,7 @@ impl Link {
         self.await_answer()
     }
 
+    /// Reads one answer of the twin. An empty answer is a success, any other is an error message.
     fn await_answer(&mut self) -> anyhow::Result<()> {
         let answer = self.answers.receive(PIECE).map_err(explain)?.context("its twin has ended")?;
         ensure!(answer.is_empty(), "{}", nines_cli::clean(&String::from_utf8_lossy(&answer)));

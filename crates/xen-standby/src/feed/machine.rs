@@ -1,4 +1,9 @@
-//! Decides what happens next on the guest's host. It has no clock, socket or process.
+//! The state machine of a feed, the thread that sends a guest's checkpoints to its twin. It has no clock, socket or
+//! process, so that a test can try all orders of events.
+//!
+//! After `Copy` and `Hold`, the steps from `Checkpoint` to `Record` repeat for each epoch (the time between two
+//! checkpoints). A failure leads to `GiveUp`, and the steps from there on let the guest run without a twin. The guest's
+//! **output** is its disk writes and its network packets.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Step {
@@ -12,12 +17,15 @@ pub enum Step {
     Commit,
     /// Make the epoch's writes durable.
     ReleaseWrites,
+    /// Let the epoch's packets leave the host.
     ReleasePackets,
-    /// Write the twin's record, which allows it to run.
+    /// Write the cluster's record of the twin, which allows the twin to run after a failover.
     Record,
     /// Delete that record, while this host still has the domain's lock.
     GiveUp,
+    /// Make all buffered writes durable, and stop buffering.
     ReleaseAllWrites,
+    /// Let all held packets leave, and stop holding them.
     ReleaseAllPackets,
     /// Wait until xl has ended, and make sure that it has not left the guest suspended.
     Resume,

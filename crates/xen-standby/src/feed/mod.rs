@@ -1,4 +1,7 @@
-//! A feed keeps the twin of one guest up to date, on the guest's host. This file carries out what [`machine`] decides.
+//! A **feed** is the thread that keeps the twin of one guest up to date, on the guest's host. It reads checkpoints from
+//! `xl remus`, sends them to the twin, and then releases the disk writes and packets that were held back for them.
+//!
+//! [`machine`] decides the order of the steps, and this file carries them out.
 
 mod first_copy;
 pub mod guest;
@@ -30,7 +33,7 @@ use crate::disks::{self, Disks};
 use crate::message::{Kind, MAX_CHECKPOINT, Start};
 use crate::packets::{self, Plug};
 use guest::Guest;
-use link::{CallOff, HOLD_TIMEOUT, Link};
+use link::{Canceller, HOLD_TIMEOUT, Link};
 use machine::Step;
 use record::Record;
 use remus::{Part, READ_AHEAD, Remus};
@@ -45,18 +48,24 @@ const MAX_LATE_CHECKPOINTS: u32 = 3;
 /// vg-tool waits up to a minute for a group's lock.
 const VG_TOOL_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// What a new twin is made from.
+/// The settings for a new twin.
 #[derive(Debug)]
-pub struct Order {
+pub struct FeedPlan {
+    /// The name of this host.
     pub from: String,
+    /// The name of the twin's host.
     pub to: String,
+    /// Where xen-standby listens on the twin's host.
     pub address: SocketAddr,
-    /// In milliseconds.
+    /// How long the guest runs between two checkpoints, in milliseconds.
     pub epoch: u32,
+    /// The guest's disks.
     pub frontends: Vec<Frontend>,
+    /// Keeps domain 0's memory reserved as long as the feed runs.
     pub _share: Share,
 }
 
+/// Why a twin was given up. The daemon decides from it when to try again.
 #[derive(Debug)]
 pub struct Failure {
     pub error: anyhow::Error,
@@ -64,17 +73,19 @@ pub struct Failure {
     pub lasted: Duration,
 }
 
-/// The context of an error that has cost the guest nothing, because the twin's host has not taken the twin.
+/// The context of an error that has cost the guest nothing, because the twin's host has not accepted the twin. It has
+/// the name of that host.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct NotTaken(pub String);
+pub struct TwinNotAccepted(pub String);
 
+/// The feed of the guest `name`.
 #[derive(Debug)]
 pub struct Feed {
     pub run: RunDir,
     pub name: String,
     pub guest: Guest,
-    pub call_off: Arc<CallOff>,
+    pub canceller: Arc<Canceller>,
 }
 
 /// What exists only until the twin is given up.
@@ -85,40 +96,46 @@ struct Running<'a> {
     plug: Plug,
     record: Record,
     rings: Rings,
-    order: &'a Order,
+    plan: &'a FeedPlan,
+    /// The changed pages of the checkpoint that is being taken.
     memory: Vec<u8>,
+    /// The state of the guest's CPUs in that checkpoint.
     state: Vec<u8>,
     previous_epoch_began: Instant,
     epoch_began: Instant,
     /// When the first copy was complete.
     copied: Instant,
+    /// How long the guest may stand still for a checkpoint.
     max_pause: Duration,
-    /// For how many checkpoints in a row the guest has waited longer than that.
+    /// For how many checkpoints in a row the guest has standstill still longer than `max_pause`.
     late: u32,
 }
 
 impl Feed {
-    /// Runs until the guest is as it was without a twin. Without an `order`, only ends the feed of a killed daemon.
-    /// Returns why the twin has failed, unless it was called off.
-    pub fn run(&self, order: Option<&Order>) -> Option<Failure> {
+    /// Runs until the guest is as it was without a twin. Without a `plan`, only ends the feed of a killed daemon.
+    /// Returns why the twin has failed, unless the feed was cancelled.
+    pub fn run(&self, plan: Option<&FeedPlan>) -> Option<Failure> {
         let mut revision = 0;
         let mut failure = None;
         let mut was_renewed = false;
-        while let Some(next) = self.keep_twin(order, revision, &mut failure) {
+        while let Some(next) = self.keep_twin(plan, revision, &mut failure) {
             revision = next;
             was_renewed = true;
         }
         if let Err(error) = self.run.unmark(&self.name, Mark::Standby) {
             log(format_args!("{}: {error:#}", self.name));
         }
-        failure.map(|it| if was_renewed { Failure { lasted: Duration::MAX, ..it } } else { it })
+        if was_renewed && let Some(failure) = &mut failure {
+            failure.lasted = Duration::MAX;
+        }
+        failure
     }
 
     /// Makes one twin, whose record replaces that `revision`, and gives it up in the end. If the twin is to be renewed at
     /// once, returns the revision of the record that says so.
-    fn keep_twin(&self, order: Option<&Order>, revision: u64, failure: &mut Option<Failure>) -> Option<u64> {
-        let Self { run, name, guest, call_off } = self;
-        let mut step = if order.is_some() { Step::FIRST } else { Step::AFTER_KILL };
+    fn keep_twin(&self, plan: Option<&FeedPlan>, revision: u64, failure: &mut Option<Failure>) -> Option<u64> {
+        let Self { run, name, guest, canceller } = self;
+        let mut step = if plan.is_some() { Step::FIRST } else { Step::AFTER_KILL };
         let mut running = None;
         let mut logged = String::new();
         let mut renew_on = None;
@@ -126,7 +143,7 @@ impl Feed {
         while step != Step::Done {
             let result = match (step, &mut running) {
                 (Step::GiveUp, _) => {
-                    call_off.close();
+                    canceller.close();
                     running = None;
                     match record::revoke(name, renew_on) {
                         Ok(revision) => {
@@ -141,7 +158,7 @@ impl Feed {
                 (Step::ReleaseAllWrites, _) => disks::release_all(run, name, &guest.volumes),
                 (Step::ReleaseAllPackets, _) => packets::release_all(guest.id),
                 (Step::Resume, _) => guest.resume(run, name),
-                (_, None) => match self.copy(order, revision) {
+                (_, None) => match self.copy(plan, revision) {
                     Ok(copied) => {
                         running = Some(copied);
                         Ok(())
@@ -156,13 +173,13 @@ impl Feed {
                 Ok(()) => {}
                 Err(error) if error.is::<leak::Leaked>() => {
                     log(format_args!("{name}: its twin is renewed, to free leaked memory: {error}"));
-                    renew_on = order.map(|order| &*order.to);
+                    renew_on = plan.map(|plan| &*plan.to);
                 }
                 Err(error) if next == Step::GiveUp && step != next => {
-                    let called_off = call_off.check().err();
-                    log(format_args!("{name}: has no twin: {:#}", called_off.as_ref().unwrap_or(&error)));
+                    let cancelled = canceller.check().err();
+                    log(format_args!("{name}: has no twin: {:#}", cancelled.as_ref().unwrap_or(&error)));
                     let lasted = running.as_ref().map_or(Duration::ZERO, |it| it.copied.elapsed());
-                    *failure = if called_off.is_some() { None } else { Some(Failure { error, lasted }) };
+                    *failure = if cancelled.is_some() { None } else { Some(Failure { error, lasted }) };
                 }
                 Err(error) => {
                     let text = format!("{error:#}");
@@ -179,37 +196,37 @@ impl Feed {
     }
 
     /// Makes the twin, prepares to hold the guest's output, and sends all memory once.
-    fn copy<'a>(&self, order: Option<&'a Order>, revision: u64) -> anyhow::Result<Running<'a>> {
-        let order = order.context("no host is chosen for its twin")?;
-        let Self { run, name, guest, call_off } = self;
+    fn copy<'a>(&self, plan: Option<&'a FeedPlan>, revision: u64) -> anyhow::Result<Running<'a>> {
+        let plan = plan.context("no host is chosen for its twin")?;
+        let Self { run, name, guest, canceller } = self;
         leak::cut_log(name);
         let domain = run.require(name)?;
         let start = Start {
             id: fs::read_to_string("/proc/sys/kernel/random/uuid")?.trim_end().into(),
-            from: order.from.clone(),
+            from: plan.from.clone(),
             config: domain.to_xl(),
             memory: guest.memory,
             cpu: processor::to_travel_with(name, guest.id),
-            queues: Frontend::queues(&order.frontends),
-            epoch: order.epoch,
+            queues: Frontend::queues(&plan.frontends),
+            epoch: plan.epoch,
         };
-        let mut link = Link::open(order.address, &start, call_off).with_context(|| NotTaken(order.to.clone()))?;
+        let mut link = Link::open(plan.address, &start, canceller).with_context(|| TwinNotAccepted(plan.to.clone()))?;
 
-        let rings = Rings::of(&guest.row()?, &order.frontends)?;
+        let rings = Rings::of(&guest.row()?, &plan.frontends)?;
         Program::named("modprobe").run(&["nbd"], VG_TOOL_TIMEOUT, None)?;
         let paths = standby::disks(&domain)?.into_iter().map(xl::utf8).collect::<anyhow::Result<Vec<_>>>()?;
         let vg_tool = Program::from_env("VG_TOOL", "vg-tool").with_flag(replica::gate::FOR_STANDBY);
         vg_tool.run(&[&["lvchange", "--gate"], &paths[..]].concat(), VG_TOOL_TIMEOUT, None)?;
-        let epoch = Duration::from_millis(order.epoch.into());
-        let disks = Disks::make(run, name, &guest.volumes, &order.frontends[0].back_end(guest.id), epoch)?;
+        let epoch = Duration::from_millis(plan.epoch.into());
+        let disks = Disks::make(run, name, &guest.volumes, &plan.frontends[0].back_end(guest.id), epoch)?;
         let plug = Plug::make(guest.id)?;
 
         let max_pause = record::max_pause(name)?;
         let throttle = Throttle::new(Xl::from_env(), run.clone(), name.clone(), &guest.row()?)?;
-        let remus = Remus::start(run, name, guest.id, order.epoch)?;
+        let remus = Remus::start(run, name, guest.id, plan.epoch)?;
         let remus = first_copy::send(name, remus, &mut link, throttle, max_pause)?;
 
-        let record = Record::new(&order.to, &start.id, revision);
+        let record = Record::new(&plan.to, &start.id, revision);
         let now = Instant::now();
         Ok(Running {
             remus,
@@ -218,7 +235,7 @@ impl Feed {
             plug,
             record,
             rings,
-            order,
+            plan,
             memory: Vec::new(),
             state: Vec::new(),
             previous_epoch_began: now,
@@ -229,6 +246,7 @@ impl Feed {
         })
     }
 
+    /// Carries out a step that needs a running twin: those from `Hold` to `Record`.
     fn keep_up(&self, step: Step, running: &mut Running<'_>) -> anyhow::Result<()> {
         match step {
             Step::Hold => {
@@ -249,14 +267,15 @@ impl Feed {
         }
     }
 
-    /// A checkpoint from which the guest could not go on does not end the epoch. Its memory is sent with the next one.
+    /// Takes checkpoints until one can end the epoch. A checkpoint from which the guest could not resume its disk
+    /// requests (see [`rings`]) does not end the epoch. Its memory is sent with the next one.
     fn checkpoint(&self, running: &mut Running<'_>) -> anyhow::Result<()> {
-        let Running { remus, disks, plug, rings, memory, state, order, .. } = running;
-        let epoch = Duration::from_millis(order.epoch.into());
+        let Running { remus, disks, plug, rings, memory, state, plan, .. } = running;
+        let epoch = Duration::from_millis(plan.epoch.into());
         let mut until = Instant::now() + HOLD_TIMEOUT + epoch;
         // xl has let the guest run for one epoch since the last checkpoint, however long its commit has taken.
-        let stood = running.epoch_began.elapsed().saturating_sub(epoch);
-        running.late = if stood > running.max_pause { running.late + 1 } else { 0 };
+        let standstill = running.epoch_began.elapsed().saturating_sub(epoch);
+        running.late = if standstill > running.max_pause { running.late + 1 } else { 0 };
         ensure!(
             running.late < MAX_LATE_CHECKPOINTS,
             "the guest changes so much memory that each checkpoint takes longer than --max-pause"
@@ -270,7 +289,7 @@ impl Feed {
         memory.shrink_to(KEPT_CHECKPOINT_BYTES);
         let mut tried = 0;
         loop {
-            self.call_off.check()?;
+            self.canceller.check()?;
             disks.check()?;
             ensure!(
                 !remus.is_overdue(until, tried)?,

@@ -1,4 +1,6 @@
-//! Writes and revokes the cluster's record of a twin.
+//! Writes and deletes the key in the cluster's store that says which twin a domain has. A failover resumes only the
+//! twin that this record names. So the feed must delete the record before it releases output that the twin does not
+//! have.
 
 use std::time::{Duration, Instant};
 
@@ -11,12 +13,14 @@ use nines_proto::records::{Enrolment, Twin, keys};
 /// How often the lag is published. Each time is an entry in the cluster's log.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
-/// The limit for a domain without `--max-pause`. Nobody waits for a twin, so a guest is better off without one.
+/// The longest pause for a domain without `--max-pause`. A guest is better off without a twin than with longer pauses.
 const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(5);
 
+/// The record of one twin, and when to write it next.
 #[derive(Debug)]
 pub struct Record {
     twin: Twin,
+    /// The revision that the key must have at the next write. 0: the key must not exist.
     revision: u64,
     is_written: bool,
     due: Instant,
@@ -51,8 +55,9 @@ impl Record {
 /// The longest pause that the domain is enrolled with now.
 pub fn max_pause(name: &str) -> anyhow::Result<Duration> {
     let (_, entry) = Client::connect(None)?.get(&keys::domain(name), true)?;
-    let enrolment = entry.map(|entry| serde_json::from_str::<Enrolment>(&entry.value)).transpose()?;
-    Ok(enrolment.and_then(|it| it.max_pause_ms).map_or(DEFAULT_MAX_PAUSE, Duration::from_millis))
+    let Some(entry) = entry else { return Ok(DEFAULT_MAX_PAUSE) };
+    let enrolment: Enrolment = serde_json::from_str(&entry.value)?;
+    Ok(enrolment.max_pause_ms.map_or(DEFAULT_MAX_PAUSE, Duration::from_millis))
 }
 
 /// A connection to the cluster, if that has a majority.
@@ -74,12 +79,18 @@ fn put(client: &mut Client, name: &str, twin: &Twin, if_revision: Option<u64>) -
 
 /// Deletes the record. After a success no twin of the domain has run, and none will.
 ///
-/// For a renewal on a host, a record without an id takes its place, so that nobody gets an alert. Returns its revision.
+/// With `renew_on`, a new twin on that host follows at once. Then a record without an id replaces the old one, so that
+/// nobody gets an alert, and its revision is returned. Otherwise the result is `None`.
 pub fn revoke(name: &str, renew_on: Option<&str>) -> anyhow::Result<Option<u64>> {
     let mut client = Client::connect(None)?;
     require_lock(&mut client, name)?;
     let revision = match renew_on {
-        Some(host) => Some(put(&mut client, name, &Twin { host: host.into(), id: String::new(), lag_ms: 0 }, None)?),
+        Some(host) => {
+            let placeholder = Twin { host: host.into(), id: String::new(), lag_ms: 0 };
+            let revision = put(&mut client, name, &placeholder, None)?;
+            Some(revision)
+        }
+        // The refusal `Unknown` only says that there was no record.
         None => match client.delete(&keys::twin(name), None) {
             Err(error) if error.refusal().is_none_or(|refusal| refusal.kind != ErrorKind::Unknown) => bail!(error),
             _ => None,

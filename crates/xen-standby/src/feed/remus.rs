@@ -1,7 +1,11 @@
-//! Runs `xl remus`, and turns its stream into that of a migration which has not ended yet.
+//! Runs `xl remus`, which suspends the guest again and again and writes a checkpoint into a pipe each time. This file
+//! reads the checkpoints, and turns them into the stream of a migration that has not ended yet.
 //!
 //! So the other host runs a plain `xl migrate-receive`. That starts the domain only when it is told to, and destroys it
-//! at any other end of its input. With `-r` it would start the domain at that end.
+//! at any other end of its input. With its option for Remus, `-r`, it would start the domain at that end.
+//!
+//! xl resumes the guest as soon as it has written a checkpoint. A small pipe makes xl block before that, which lets the
+//! feed end the epoch while the guest is still suspended.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -24,15 +28,17 @@ use xen_host::xl::Xl;
 
 /// The size of xl's pipe between two checkpoints.
 const NARROW_PIPE: u16 = 32 << 10;
-/// Its size within a checkpoint, for which the guest stands still. Each time it is full costs two switches of tasks.
+/// The pipe's size within a checkpoint, while the guest stands still. A full pipe costs two task switches each time.
 const WIDE_PIPE: u32 = 4 << 20;
-/// Its size in the first copy, whose rounds are timed by what is read.
+/// The pipe's size during the first copy of all memory, whose rounds are timed by what is read.
 const FIRST_COPY_PIPE: u32 = 256 << 10;
-/// xl resumes the guest when it has written a checkpoint. So the guest stays suspended until a longer one is read.
+/// The most bytes that xl can write before the feed takes any: into the narrow pipe and into the reader's buffer. For a
+/// longer checkpoint, the guest stays suspended until the feed reads it.
 pub const READ_AHEAD: usize = 2 * NARROW_PIPE as usize;
 /// How long xl may take to start, and to go on within a checkpoint.
 const XL_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A part of a checkpoint.
 pub enum Part<'a> {
     /// Pages, and all that comes before the first of them.
     Memory(&'a [u8]),
@@ -40,16 +46,19 @@ pub enum Part<'a> {
     State(&'a [u8]),
 }
 
-/// Dropping this value makes xl fail at its next write, and resume the guest.
+/// A running `xl remus`. Dropping this value makes xl fail at its next write, and resume the guest.
 #[derive(Debug)]
 pub struct Remus {
     pub pid: u32,
     pipe: BufReader<File>,
     reader: Reader,
+    /// The bytes of the stream's present record that have not been passed on yet.
     record: Vec<u8>,
+    /// The stream's first pages of memory have been read.
     has_pages: bool,
     /// Whether [`READ_AHEAD`] holds for the next checkpoint. It does not if that began before the last one was read.
     pub is_narrow: bool,
+    /// xl's input, and the connection to the transport command that xl has started. They only have to stay open.
     _command: (File, UnixStream),
 }
 
@@ -57,6 +66,7 @@ impl Remus {
     /// Starts xl for the domain `name` with this `id`. `epoch` is in milliseconds.
     pub fn start(run: &RunDir, name: &str, id: u32, epoch: u32) -> anyhow::Result<Self> {
         let transport = Transport::listen(&run.transport(name))?;
+        // "Rune" is xl's word for the command that carries the stream, in place of ssh.
         let rune = transport.rune(&std::env::current_exe()?.with_file_name("xen-domctl"))?;
         // Debian's xl can hold neither writes (-d) nor packets (-n), and calls that unsafe (-F).
         let words = ["remus", "-F", "-d", "-n", "-u", "-i", &epoch.to_string(), "-s", "", &id.to_string(), &rune];
@@ -70,7 +80,7 @@ impl Remus {
 
         let mut fds = [transport.as_fd(), xl.group.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
         let has_event = poll_until(&mut fds, Some(Instant::now() + XL_TIMEOUT))?;
-        let has_called = has_event && fds[0].any() == Some(true);
+        let has_connected = has_event && fds[0].any() == Some(true);
         thread::Builder::new().name("xl".into()).spawn(move || {
             let lines = BufReader::new(messages).lines().map_while(Result::ok);
             for line in lines.filter(|line| !line.contains("progress:")) {
@@ -78,7 +88,7 @@ impl Remus {
             }
             xl.wait()
         })?;
-        ensure!(has_called, "xl remus does not start");
+        ensure!(has_connected, "xl remus does not start");
 
         let Stream { from_xl, mut to_xl, command } = transport.accept()?;
         to_xl.write_all(BANNER)?;
@@ -128,7 +138,7 @@ impl Remus {
         Ok(())
     }
 
-    /// The kernel refuses a size that the pipe's contents exceed.
+    /// Sets the pipe's size, and returns whether that has worked. The kernel refuses a size that the contents exceed.
     fn resize(&self, bytes: u32) -> bool {
         fcntl(self.pipe.get_ref(), FcntlArg::F_SETPIPE_SZ(bytes.cast_signed())).is_ok()
     }

@@ -1,4 +1,8 @@
-//! Decides whether the guest could go on from a checkpoint with new disk rings: see [`xen_host::blkfront`].
+//! Decides whether a twin could resume from a checkpoint without harm to its disks.
+//!
+//! A guest passes its disk requests through **rings** in shared memory. A twin gets new rings, and Linux's driver then
+//! mishandles some requests that were in flight: see [`xen_host::blkfront`]. So this file looks into the rings of the
+//! suspended guest.
 
 use std::fs::File;
 use std::time::Duration;
@@ -16,9 +20,13 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// An answer in a ring sends no event.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// The disk rings of one guest.
 pub struct Rings {
+    /// The guest's line in `xl list`.
     row: Row,
+    /// Xen's grant device, which maps the guest's rings into this process.
     gntdev: File,
+    /// Each disk, with its counts of writes and flushes.
     disks: Vec<(Frontend, Requests)>,
 }
 
@@ -28,17 +36,19 @@ impl Rings {
         Ok(Self { row: row.clone(), gntdev: File::open(gntdev::DEVICE).context(gntdev::DEVICE)?, disks })
     }
 
-    /// The more often this is called, the more writes are known to have followed the last flush.
+    /// Samples the disks' counters. The more often this is called, the more writes are known to have followed the last
+    /// flush, and only such writes are safe in a checkpoint.
     pub fn count(&mut self) {
         for (disk, requests) in &mut self.disks {
             requests.sample(&disk.back_end(self.row.id));
         }
     }
 
-    /// The guest is suspended for checkpoint number `tried` of its epoch.
+    /// Whether the requests in the rings are safe. The guest must be suspended, for checkpoint number `tried` of its
+    /// epoch.
     pub fn can_resume(&mut self, tried: u32) -> anyhow::Result<bool> {
         let polling = Polling::new(ANSWER_TIMEOUT, POLL_INTERVAL);
-        let mut can = true;
+        let mut are_all_safe = true;
         for (disk, requests) in &mut self.disks {
             let (pending, slots) = loop {
                 let (pending, slots) = disk.pending(&self.gntdev, self.row.id)?;
@@ -51,8 +61,9 @@ impl Rings {
             };
             requests.sample(&disk.back_end(self.row.id));
             requests.note_emptied();
-            can &= pending.into_iter().all(|kind| requests.allow(kind, slots, avoids_reads(self.row.vcpus, tried)));
+            let must_avoid_reads = avoids_reads(self.row.vcpus, tried);
+            are_all_safe &= pending.into_iter().all(|kind| requests.allow(kind, slots, must_avoid_reads));
         }
-        Ok(can)
+        Ok(are_all_safe)
     }
 }

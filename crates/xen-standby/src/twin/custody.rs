@@ -11,6 +11,7 @@ use super::machine::Lock;
 /// How long a twin waits for its start when the domain's lock is free.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The last times at which the domain's lock is known to have protected the volumes.
 #[derive(Debug)]
 pub struct Custody {
     /// The guest's host had the lock at this time or later.
@@ -24,7 +25,7 @@ impl Custody {
         Self { held: now, starting: None }
     }
 
-    /// The cluster, which was `asked` at that time, has said that the guest's host has the lock.
+    /// Notes that the guest's host has the lock. `asked` is the time just before the cluster was asked.
     pub fn note_held(&mut self, asked: Instant) {
         self.held = self.held.max(asked);
     }
@@ -36,8 +37,9 @@ impl Custody {
         }
     }
 
-    /// What it means for the twin that nobody has the lock.
-    pub fn judge_free_lock(&self, now: Instant) -> Lock {
+    /// Nobody has the lock. Returns whether a failover may still come (`Free`), or the twin is too old for one
+    /// (`Gone`).
+    pub fn classify_free_lock(&self, now: Instant) -> Lock {
         if is_recent(self.held, now) { Lock::Free } else { Lock::Gone }
     }
 
@@ -59,12 +61,12 @@ mod tests {
     fn a_twin_that_was_held_up_for_longer_than_a_failover_does_not_run() {
         let asked = Instant::now();
         let mut custody = Custody::new(asked);
-        assert_eq!(custody.judge_free_lock(asked + FAILOVER_TIMEOUT / 2), Lock::Free);
+        assert_eq!(custody.classify_free_lock(asked + FAILOVER_TIMEOUT / 2), Lock::Free);
 
         // After the hold-up, the twin finds the old answer, then a free lock or a start.
         let now = asked + FAILOVER_TIMEOUT;
         custody.note_held(asked);
-        assert_eq!(custody.judge_free_lock(now), Lock::Gone);
+        assert_eq!(custody.classify_free_lock(now), Lock::Gone);
         custody.note_starting(now);
         assert!(!custody.may_run(now));
 
@@ -81,7 +83,7 @@ mod tests {
             custody.note_starting(now);
         }
         assert!(custody.may_run(now));
-        assert_eq!(custody.judge_free_lock(now), Lock::Gone, "the start has failed");
+        assert_eq!(custody.classify_free_lock(now), Lock::Gone, "the start has failed");
         assert!(!custody.may_run(now + FAILOVER_TIMEOUT), "the twin was held up, and this may be another start");
     }
 }

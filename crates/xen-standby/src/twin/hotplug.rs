@@ -16,28 +16,33 @@ use xen_host::blkfront::queues::Queues;
 use xen_host::domain::Domain;
 use xen_host::notes::{RunDir, remove};
 
-/// The guest waits for the script of its NICs, which starts a process for each line of its debug log.
-const SKIPPER: &str = r#"case $0 in */block) exit 0 ;; esac
+/// Runs before each hotplug script. It skips `block`, and drops the debug log of the NICs' script: that starts a
+/// process for each line, while the guest waits.
+const PRELUDE: &str = r#"case $0 in */block) exit 0 ;; esac
 logger() { [ "${2-}" = daemon.debug ] || command logger "$@"; }
 "#;
 
+/// The postponed work of the `block` script for one twin.
 #[derive(Debug)]
 pub struct Hotplug {
-    skipper: PathBuf,
+    /// The file that `BASH_ENV` names.
+    prelude: PathBuf,
     /// Each back end's folder in xenstore, and the path of its volume.
     disks: Vec<(String, String)>,
 }
 
 impl Hotplug {
+    /// Writes the file that makes bash skip the script.
     pub fn defer(run: &RunDir, domain: &Domain) -> anyhow::Result<Self> {
-        let skipper = xen_host::standby::hotplug_file(run, &domain.name);
-        let commands = [SKIPPER, super::nics::shortcut(&domain.vifs())].concat();
-        fs::write(&skipper, commands).with_context(|| skipper.display().to_string())?;
-        Ok(Self { skipper, disks: Vec::new() })
+        let prelude = xen_host::standby::hotplug_file(run, &domain.name);
+        let commands = [PRELUDE, super::nics::shortcut(&domain.vifs())].concat();
+        fs::write(&prelude, commands).with_context(|| prelude.display().to_string())?;
+        Ok(Self { prelude, disks: Vec::new() })
     }
 
+    /// Makes the hotplug scripts of this xl use that file.
     pub fn apply_to(&self, xl: &mut Command) {
-        xl.env("BASH_ENV", &self.skipper);
+        xl.env("BASH_ENV", &self.prelude);
     }
 
     /// Reads what xl has made for the domain with this `id`.
@@ -55,7 +60,7 @@ impl Hotplug {
 
     /// Does the script's work. After a reboot of the guest the script runs as usual.
     pub fn connect(&self) -> anyhow::Result<()> {
-        remove(&self.skipper)?;
+        remove(&self.prelude)?;
         let mut words = Vec::new();
         for (folder, path) in &self.disks {
             let device = fs::metadata(path).with_context(|| path.clone())?.rdev();

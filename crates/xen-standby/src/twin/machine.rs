@@ -1,4 +1,6 @@
-//! Decides what happens on the twin's host. It has no clock, socket or process.
+//! The state machine of a twin, the paused copy of a guest on another host. From the messages of the guest's host (the
+//! feed) and the cluster's state, it decides whether the twin waits, runs or is destroyed. It has no clock, socket or
+//! process, so that a test can try all orders of events.
 
 /// What the cluster says about the domain. This host's knowledge may be late, so it can only make the twin end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -8,6 +10,7 @@ pub struct View {
     pub lock: Lock,
 }
 
+/// Who has the domain's cluster lock, which allows one host at a time to run the domain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lock {
     /// The guest's host has the domain's lock.
@@ -30,8 +33,8 @@ pub enum Event {
     Closed,
     /// The feed is silent, and this is what the cluster says.
     View(View),
-    /// `xen-domctl` wants the twin's place. If `may_run`, it has the domain's lock and volumes, and has deleted the record
-    /// that named this twin.
+    /// `xen-domctl` is about to start the domain on this host, so the twin must either run or end. With `may_run`, the
+    /// command has the domain's lock and volumes, and has deleted the record that named this twin.
     Asked { may_run: bool },
 }
 
@@ -50,8 +53,10 @@ pub enum Action {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Machine {
     has_checkpoint: bool,
+    /// [`Action::Build`] has been returned.
     is_built: bool,
-    /// The twin was recorded, or its feed has gone. So no record is still to come.
+    /// A missing record now means that the twin was given up. At first it does not, because the feed writes the record
+    /// only after the first checkpoint.
     needs_record: bool,
 }
 

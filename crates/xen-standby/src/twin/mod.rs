@@ -1,4 +1,8 @@
-//! A twin, on the other host. This file carries out what [`machine`] decides.
+//! Keeps a twin: the paused copy of a guest that runs on another host. One thread for each twin receives checkpoints
+//! from that host's feed, and passes them to `xl migrate-receive`. After a failover, `xen-domctl` asks it to let the
+//! twin run.
+//!
+//! [`machine`] makes the decisions, and this file carries them out.
 
 mod custody;
 mod hotplug;
@@ -46,8 +50,9 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What the daemon has last read of the cluster.
-pub type Known = Arc<Mutex<Reading>>;
+pub type SharedReading = Arc<Mutex<Reading>>;
 
+/// The cluster's state at one time.
 #[derive(Debug)]
 pub struct Reading {
     pub situation: Situation,
@@ -61,6 +66,7 @@ impl Default for Reading {
     }
 }
 
+/// The parts of a checkpoint that are not passed to xl at once: the state of the CPUs, and the journal of disk writes.
 #[derive(Debug, Default)]
 struct Checkpoint {
     state: Vec<u8>,
@@ -73,6 +79,7 @@ struct Twin<'a> {
     domain: Domain,
     xl: xl::Receiver,
     hotplug: Hotplug,
+    /// The socket on which `xen-domctl` asks for the twin.
     listener: UnixListener,
     /// The host's memory for the twin. It is reserved until all of the guest's memory has come once.
     reservation: Option<Reservation>,
@@ -80,8 +87,11 @@ struct Twin<'a> {
     id: u32,
     /// What has come since the last commit. It must not reach xl before it is whole.
     memory: Vec<u8>,
+    /// The checkpoint that is being received.
     next: Checkpoint,
+    /// The last whole checkpoint, from which the twin would run.
     last: Checkpoint,
+    /// Tells whether the volumes may have been changed since that checkpoint.
     custody: Custody,
     /// How long this thread has waited for the feed's next message. A hold-up of this process does not count.
     silence: Duration,
@@ -101,8 +111,13 @@ pub fn greet(stream: TcpStream, _seat: Seat) -> anyhow::Result<Option<Session>> 
 }
 
 /// Keeps the twin that another host asks for, until it runs or is destroyed.
-pub fn keep(run: &RunDir, Session { mut sender, mut receiver, .. }: Session, known: &Known) -> anyhow::Result<()> {
-    let start: Start = serde_json::from_slice(&receiver.receive(PIECE)?.unwrap_or_default())?;
+pub fn keep(
+    run: &RunDir,
+    Session { mut sender, mut receiver, .. }: Session,
+    known: &SharedReading,
+) -> anyhow::Result<()> {
+    let first_message = receiver.receive(PIECE)?.unwrap_or_default();
+    let start: Start = serde_json::from_slice(&first_message)?;
     let mut twin = match Twin::admit(run, start) {
         Ok(twin) => twin,
         Err(error) => return Ok(sender.send(format!("{error:#}").as_bytes())?),
@@ -128,13 +143,14 @@ pub fn keep(run: &RunDir, Session { mut sender, mut receiver, .. }: Session, kno
     Ok(())
 }
 
-/// Asks cluster-join itself, because [`Known`] may be half a second old.
+/// Asks cluster-join itself, because [`SharedReading`] may be half a second old.
 fn is_lost(node: &str) -> bool {
     let status = Client::connect(None).and_then(|mut client| client.status());
     status.is_ok_and(|status| status.quorate && !Situation::read(&status, &[], &[]).is_member(node))
 }
 
 impl<'a> Twin<'a> {
+    /// Checks that this host can keep the twin, reserves its memory, and starts xl.
     fn admit(run: &'a RunDir, start: Start) -> anyhow::Result<Self> {
         let domain = notes::parse_note(start.config.as_bytes(), Path::new("its configuration"))?;
         let name = &domain.name;
@@ -178,7 +194,7 @@ impl<'a> Twin<'a> {
         &mut self,
         sender: &mut session::Sender,
         receiver: session::Receiver,
-        known: &Known,
+        known: &SharedReading,
         call: &mut Option<Call>,
     ) -> anyhow::Result<()> {
         receiver.stream().set_read_timeout(Some(FEED_TIMEOUT))?;
@@ -271,6 +287,7 @@ impl<'a> Twin<'a> {
         Ok(None)
     }
 
+    /// What the cluster's state means for this twin.
     fn view(&mut self, Reading { situation, asked }: &Reading) -> View {
         let name = &self.domain.name;
         let lock = match situation.held.get(name) {
@@ -284,7 +301,7 @@ impl<'a> Twin<'a> {
                 self.custody.note_starting(Instant::now());
                 Lock::Starting
             }
-            None if situation.wanted(name).is_some() => self.custody.judge_free_lock(Instant::now()),
+            None if situation.wanted(name).is_some() => self.custody.classify_free_lock(Instant::now()),
             _ => Lock::Gone,
         };
         View { is_recorded: situation.twins.get(name).is_some_and(|twin| twin.id == self.start.id), lock }

@@ -1,6 +1,8 @@
-//! Puts a twin's NICs on their bridges with three programs. Xen's `vif-bridge` starts about thirty, while clients wait.
+//! Makes a failover faster by connecting a twin's NICs to their bridges with three programs. Xen's hotplug script
+//! `vif-bridge` starts about thirty, while the guest's clients wait.
 //!
-//! That script is a configuration file, and may filter a guest's packets. So it is replaced only where its work is known.
+//! An administrator may have changed that script, for example to filter packets. So it is bypassed only if it is
+//! unchanged, and the NICs have no option that needs it.
 
 use std::fs;
 use std::path::Path;
@@ -12,14 +14,15 @@ use xen_host::needs::vif_value;
 const FOLDER: &str = "/etc/xen/scripts";
 const SCRIPTS: [&str; 4] = ["vif-bridge", "vif-common.sh", "xen-network-common.sh", "xen-hotplug-common.sh"];
 /// The CRC-32 of [`SCRIPTS`], one after the other, as Debian 13 installs them.
-const KNOWN: u32 = 0xd7df_43f8;
+const STOCK_CHECKSUM: u32 = 0xd7df_43f8;
 /// With these options of a NIC the script does more.
 const OPTIONS: [&str; 2] = ["vifname", "mtu"];
 /// The longest wait of [`await_carrier`]. A guest without a driver for its NICs never connects them.
 const CARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// If the bridge does not take the NIC, the script runs after all and reports why.
+/// Shell code that does the work of `vif-bridge online`. If the bridge does not take the NIC, the script runs after all
+/// and reports why.
 const SHORTCUT: &str = r#"[ "$0 $1" = '/etc/xen/scripts/vif-bridge online' ] &&
     ! compgen -G '/etc/xen/scripts/vif-post.d/*.hook' >/dev/null &&
     master=$(xenstore-read "$XENBUS_PATH/bridge") &&
@@ -31,10 +34,10 @@ const SHORTCUT: &str = r#"[ "$0 $1" = '/etc/xen/scripts/vif-bridge online' ] &&
 
 /// The commands for bash to run before each hotplug script of a domain with these NICs. There may be none.
 pub fn shortcut(vifs: &[String]) -> &'static str {
-    if is_known(vifs, Path::new(FOLDER), KNOWN) { SHORTCUT } else { "" }
+    if can_bypass_script(vifs, Path::new(FOLDER), STOCK_CHECKSUM) { SHORTCUT } else { "" }
 }
 
-fn is_known(vifs: &[String], folder: &Path, checksum: u32) -> bool {
+fn can_bypass_script(vifs: &[String], folder: &Path, checksum: u32) -> bool {
     let texts = SCRIPTS.map(|name| fs::read(folder.join(name)).unwrap_or_default());
     let is_plain = |vif: &String| OPTIONS.iter().all(|option| vif_value(vif, option).is_none());
     vifs.iter().all(is_plain) && crc32fast::hash(&texts.concat()) == checksum
@@ -58,7 +61,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();
         let checksum = crc32fast::hash(SCRIPTS.concat().as_bytes());
-        let is_skipped = |vif: &str| is_known(&["bridge=a".into(), vif.into()], folder.path(), checksum);
+        let is_skipped = |vif: &str| can_bypass_script(&["bridge=a".into(), vif.into()], folder.path(), checksum);
         for name in SCRIPTS {
             assert!(!is_skipped(""), "{name} is missing");
             write(name, name);

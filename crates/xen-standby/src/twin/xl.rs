@@ -1,4 +1,5 @@
-//! The `xl migrate-receive` that holds a twin's memory.
+//! Runs the `xl migrate-receive` that holds a twin's memory. To xl, the checkpoints look like one migration that has
+//! not ended. At a failover this file ends the stream, and tells xl to start the domain.
 
 use std::io::{Read, Write};
 use std::os::fd::AsFd;
@@ -19,7 +20,8 @@ const END_RECORDS: [u8; 16] = [0; 16];
 /// How long xl may take to destroy the twin.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Until [`Self::unpause`], xl destroys the twin at the end of its input. So that happens if this program is killed.
+/// The running xl. Until [`Self::unpause`], xl destroys the twin at the end of its input, and so also if this program
+/// is killed.
 #[derive(Debug)]
 pub struct Receiver {
     process: Process,
@@ -59,6 +61,7 @@ impl Receiver {
         self.expect(&handshake::success())
     }
 
+    /// Reads xl's next output, and fails unless it is `message`.
     fn expect(&mut self, message: &[u8]) -> anyhow::Result<()> {
         let mut read = vec![0; message.len()];
         let result = self.output.read_exact(&mut read);
