@@ -11,6 +11,7 @@ pub type Sector = [u8; 512];
 /// The length of a serial number. The rest of a longer one is cut off.
 pub const SERIAL_LENGTH: usize = 20;
 
+// The first word of each string.
 const SERIAL: usize = 10;
 const FIRMWARE: usize = 23;
 const MODEL: usize = 27;
@@ -80,6 +81,7 @@ impl Identity<'_> {
     #[expect(clippy::cast_possible_truncation, reason = "words are what the shifts leave")]
     pub fn encode(&self) -> Sector {
         let mut words = [0u16; 256];
+        // A fixed disk, with the customary geometry of 16 heads and 63 sectors in a track.
         let cylinders = (self.sectors / (16 * 63)).min(16383) as u16;
         words[0] = 0x0040;
         words[1] = cylinders;
@@ -88,6 +90,7 @@ impl Identity<'_> {
         put_text(&mut words[SERIAL..20], self.serial);
         put_text(&mut words[FIRMWARE..MODEL], self.firmware);
         put_text(&mut words[MODEL..47], self.model);
+        // The disk has no READ MULTIPLE or WRITE MULTIPLE.
         words[47] = 0x8000;
         // The disk has LBA and DMA commands.
         words[49] = 1 << 9 | 1 << 8;
@@ -191,7 +194,9 @@ impl Identified {
         let lba48 = (word(83) | word(86)) & LBA48 != 0;
         let physical = word(106);
         let has_name = word(87) & (1 << 15 | VALID | NAMED) == VALID | NAMED;
-        let trim = match (word(169) & 1 != 0, word(69) & (DETERMINISTIC | ZEROED) == DETERMINISTIC | ZEROED) {
+        let has_trim = word(169) & 1 != 0;
+        let trims_to_zeroes = word(69) & (DETERMINISTIC | ZEROED) == DETERMINISTIC | ZEROED;
+        let trim = match (has_trim, trims_to_zeroes) {
             (false, _) => Trim::None,
             (true, false) => Trim::Undetermined,
             (true, true) => Trim::Zeroes,
@@ -258,6 +263,7 @@ fn put_text(words: &mut [u16], text: &str) {
     }
 }
 
+/// Reads a string in ATA's format, see [`put_text`].
 fn text(bytes: &[u8]) -> String {
     let swapped = bytes.as_chunks::<2>().0.iter().flat_map(|[low, high]| [*high, *low]);
     let text: String = swapped.map(|byte| if (0x20..0x7f).contains(&byte) { char::from(byte) } else { ' ' }).collect();

@@ -1,4 +1,4 @@
-//! A target's counters, as its control socket reports them.
+//! The counters of an AoE target, as aoe-vblade reports them on its control socket and `aoe-stat --target` prints them.
 
 use serde::{Deserialize, Serialize};
 

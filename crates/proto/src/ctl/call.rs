@@ -1,4 +1,5 @@
-//! Requests and answers on the control socket.
+//! The requests that programs send to the `cluster-join` daemon on their host, and its answers. They are about the
+//! cluster's status, its locks, its key-value store, fencing and the configuration. Each is one line of JSON.
 
 use serde::{Deserialize, Serialize};
 
@@ -218,8 +219,8 @@ pub enum Value {
     /// The lock is held. A later grant has a larger generation.
     Granted {
         generation: u64,
-        /// The resource's value block as 64 hexadecimal digits, and whether it is valid. It becomes invalid when a
-        /// holder in PW or EX dies.
+        /// The resource's value block: 32 bytes that the holders of its lock pass on to each other. The pair has the
+        /// block as 64 hexadecimal digits, and whether it is valid. It becomes invalid when a holder in PW or EX dies.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         value: Option<(String, bool)>,
     },

@@ -1,4 +1,5 @@
-//! A blocking client of the control socket, for programs that send one request at a time.
+//! A blocking client of the control socket of `cluster-join`, for programs that send one request at a time. All our
+//! programs reach the cluster's status, locks and keys through it.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -116,7 +117,8 @@ impl Client {
     pub fn ask(&mut self, request: Request) -> Result<u64, ClientError> {
         let id = self.next_id;
         self.next_id += 1;
-        let mut line = serde_json::to_vec(&Call { id, request }).map_err(|error| self.failure(error.into(), None))?;
+        let call = Call { id, request };
+        let mut line = serde_json::to_vec(&call).map_err(|error| self.failure(error.into(), None))?;
         line.push(b'\n');
         self.reader.get_mut().write_all(&line).map_err(|error| self.failure(error, None))?;
         Ok(id)
@@ -157,6 +159,7 @@ impl Client {
     fn receive(&mut self, id: u64, deadline: Option<Duration>) -> io::Result<Answer> {
         let until = deadline.map(|deadline| Instant::now() + deadline);
         loop {
+            // A socket does not accept a timeout of zero.
             let left = until.map(|until| until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1)));
             self.reader.get_ref().set_read_timeout(left)?;
             // After a timeout `self.line` keeps what has arrived, and the next call reads the rest.
@@ -206,6 +209,7 @@ impl Client {
         }
     }
 
+    /// Makes a call whose answer has no value.
     fn done(&mut self, request: Request, deadline: Option<Duration>) -> Result<(), ClientError> {
         match self.call(request, deadline)? {
             Value::Done {} => Ok(()),

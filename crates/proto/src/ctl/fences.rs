@@ -1,8 +1,9 @@
-//! What the control socket reports about fencing.
+//! What `cluster-join` reports about fencing, that is, about making sure that a lost host is off before its locks are
+//! freed. `cluster-fence` and `cluster-stat` show these reports.
 
 use serde::{Deserialize, Serialize};
 
-/// How the names of the agents begin that talk to a management controller on the host's own board.
+/// The name prefixes of the fence agents that talk to a management controller on the host's own board.
 const ON_BOARD: [&str; 10] = [
     "fence_alom",
     "fence_amt",

@@ -1,4 +1,5 @@
-//! What the control socket reports about keys, the audit log and configurations.
+//! The types with which `cluster-join` answers calls about its replicated key-value store, its audit log and the stored
+//! versions of cluster.conf, and the size limits of that store.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +22,9 @@ impl Fill {
     /// How much of the nearer limit is used.
     #[must_use]
     pub fn percent(self) -> usize {
-        (self.keys.saturating_mul(100) / MAX_KEYS).max(self.bytes.saturating_mul(100) / MAX_TOTAL)
+        let of_keys = self.keys.saturating_mul(100) / MAX_KEYS;
+        let of_bytes = self.bytes.saturating_mul(100) / MAX_TOTAL;
+        of_keys.max(of_bytes)
     }
 }
 

@@ -1,4 +1,5 @@
-//! What the control socket reports about members and locks.
+//! The answers of `cluster-join` to the calls `status` and `locks`: the cluster's members, its quorum, its problems,
+//! and who holds which lock. `cluster-stat` prints them, and the other daemons act on them.
 
 use std::collections::BTreeMap;
 

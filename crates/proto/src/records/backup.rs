@@ -1,4 +1,7 @@
-//! The keys `xen/backups/NAME`, with the last backup of a domain, and `xen/repository`. All times are seconds since 1970.
+//! What the cluster remembers of the backups that `domu-backup` makes, so that any host can tell when one is overdue.
+//!
+//! The key `xen/backups/NAME` has the last backups of a domain, and `xen/repository` the state of the restic
+//! repository. All times are seconds since 1970.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +14,7 @@ use crate::ctl::KeyEntry;
 /// Ends the name of a backup's snapshot.
 pub const BACKUP_SNAPSHOT: &str = "_backup";
 
+/// The backup record of one domain.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
     /// When the last complete backup to a file or to restic began.
@@ -22,24 +26,25 @@ pub struct Backup {
     /// The last complete backup to restic that a host of version 0.6.0 or later has made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restic: Option<LastBackup>,
-    /// Since when `domu-backup --all` is to back the domain up. `None`: it is not, and no backup is overdue.
+    /// Since when `domu-backup --all` is meant to back the domain up. `None`: it is not, so no backup is overdue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<u64>,
-    /// SKIP names the domain, so it is without backups on purpose. `expected` overrules this.
+    /// The setting SKIP of `domu-backup` names the domain, so it has no backups on purpose. `expected` overrules this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skipped: bool,
-    /// When its backups in restic were last read back: all their data has been read since.
+    /// When the domain's backups in restic were last read back: all their data has been read since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verified: Option<u64>,
-    /// The random id of its backups in restic.
+    /// A random id that marks this guest's backups in restic.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub guest: String,
-    /// When it got that id.
+    /// When the guest got that id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
     /// The UUIDs of its volumes. A domain of the same name that has none of them is another guest.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
+    /// The backups that may lack changed data, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspect: Option<Suspect>,
     #[serde(flatten)]
@@ -53,7 +58,8 @@ pub struct LastBackup {
     pub serial: u32,
 }
 
-/// The serial numbers of backups that have trusted a wrong map of changes, and when that was noticed.
+/// The serial numbers of incremental backups that relied on a wrong bitmap of changed blocks, and when that was
+/// noticed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspect {
     pub first: u32,
@@ -80,17 +86,22 @@ pub struct Repository {
 }
 
 impl Backup {
-    /// When the last backup that is known to be in restic began. A time after [`Self::time`] is of a clock that was ahead.
+    /// When the last backup that is known to be in restic began. A time after [`Self::time`] is ignored, because it
+    /// comes from a clock that was ahead.
     #[must_use]
     pub fn last_in_restic(&self) -> Option<u64> {
-        self.restic.map(|it| it.time).into_iter().chain(self.nightly).filter(|time| Some(*time) <= self.time).max()
+        let last_of_any_kind = self.time?;
+        let candidates = [self.restic.map(|backup| backup.time), self.nightly];
+        candidates.into_iter().flatten().filter(|time| *time <= last_of_any_kind).max()
     }
 
     /// The records among `entries` that this version can read, by the names of their domains.
     #[must_use]
     pub fn all(entries: &[KeyEntry]) -> BTreeMap<String, Self> {
         let read = |entry: &KeyEntry| {
-            Some((entry.key.strip_prefix(keys::BACKUPS)?.to_owned(), serde_json::from_str(&entry.value).ok()?))
+            let domain = entry.key.strip_prefix(keys::BACKUPS)?;
+            let record: Self = serde_json::from_str(&entry.value).ok()?;
+            Some((domain.to_owned(), record))
         };
         entries.iter().filter_map(read).collect()
     }

@@ -1,5 +1,5 @@
-//! The key `cluster/daemons/NODE`: the daemons of a node that do not work. Its cluster-join writes the key, and deletes it
-//! when all work.
+//! The key `cluster/daemons/NODE`: the daemons of a node that have crashed or hang, so that `cluster-stat` can report
+//! them on any host. The node's cluster-join writes the key, and deletes it when all daemons work.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{keys, value_of};
 use crate::ctl::{KeyEntry, Member, MemberState};
 
+/// The value of the key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Daemons {
     /// The boot of the host that this is about.
@@ -16,18 +17,19 @@ pub struct Daemons {
     pub troubles: BTreeMap<String, Trouble>,
 }
 
+/// What is wrong with one daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "state")]
 pub enum Trouble {
     /// It has crashed or was killed, and does not run again.
     Gone,
     /// It hung and was killed at this time, in seconds since 1970. It works again.
-    Restarted {
-        at: u64,
-    },
-    /// Its main loop has not turned for minutes. These three are no reason to kill it.
+    Restarted { at: u64 },
+    /// Its main loop has waited for a disk for minutes. In this state and the next two, the daemon is not killed.
     WaitsForDisk,
+    /// Its main loop has waited for a CPU for minutes.
     WaitsForProcessor,
+    /// Its main loop has been in one task for minutes.
     Busy,
     /// A state that this version does not know.
     #[serde(other)]

@@ -1,4 +1,5 @@
-//! What a xen-keeper has found wrong with its host. These are parts of its [`Report`](super::Report).
+//! Faults of a host, such as a worn disk or a blocked port. The host's xen-keeper publishes them in its
+//! [`Report`](super::Report), so that `cluster-stat` can show them on any host.
 
 use std::fmt;
 
@@ -51,7 +52,7 @@ pub enum DefectCause {
 }
 
 impl DefectCause {
-    /// Whether the trials of node-setup(8) find it, and not the keeper itself.
+    /// Whether the host checks of `node-setup --trials` find this defect, and not xen-keeper itself.
     #[must_use]
     pub fn is_of_trials(&self) -> bool {
         match self {

@@ -1,5 +1,8 @@
-//! The key `xen/denials/NODE`: the fenced hosts that the targets of NODE ignore. vg-keeper writes the key once no
-//! request of these hosts can reach a disk any more. `xen-domctl create` waits for the key.
+//! The key `xen/denials/NODE`: the fenced hosts that the AoE targets of NODE ignore.
+//!
+//! A write that a host sent just before it was fenced may still be queued at a target, and could overwrite what its
+//! guest writes after the failover. So vg-keeper writes the key once no request of these hosts can reach a disk any
+//! more, and `xen-domctl create` waits for the key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +12,7 @@ use serde_json::{Map, Value};
 use super::{keys, value_of};
 use crate::ctl::{KeyEntry, Member, MemberState, Status};
 
+/// The value of the key.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Denials {
     /// The denied hosts, and the number of each one's last run.
@@ -37,14 +41,16 @@ pub fn hindrance(status: &Status, entries: &[KeyEntry], home: &str, exports: &BT
         let mut names = status.members.iter().map(|member| &member.name).filter(|name| !name.is_empty());
         return names.find_map(|name| hindrance(status, entries, name, exports));
     }
-    if !status.members.iter().any(|member| member.name == home && member.state == MemberState::Member) {
+    let is_member = status.members.iter().any(|member| member.name == home && member.state == MemberState::Member);
+    if !is_member {
         return None;
     }
     let Denials { hosts, only, .. } = value_of(entries, &keys::denials(home))?;
     let have_answered = only.is_none_or(|only| exports.is_subset(&only));
     // Do not wait for a held node to be denied. Only hosts that hear the node see it as held, and `home` may not.
     let mut fenced = status.members.iter().filter(|member| member.state == MemberState::Fenced);
-    let what = match fenced.find(|fenced| !have_answered || hosts.get(&fenced.name) != Some(&fenced.incarnation)) {
+    let is_denied = |member: &Member| have_answered && hosts.get(&member.name) == Some(&member.incarnation);
+    let what = match fenced.find(|member| !is_denied(member)) {
         Some(fenced) => format!("may still take writes of {}, which was fenced", fenced.name),
         None if hosts.contains_key(&status.node) => "still deny this host".to_owned(),
         None => return None,

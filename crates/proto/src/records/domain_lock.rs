@@ -21,7 +21,8 @@ pub fn domain(resource: &str) -> Option<&str> {
 #[must_use]
 pub fn held(lock: &LockState) -> Option<(&str, &LockHolder)> {
     let holder = lock.granted.iter().find(|holder| holder.sticky && holder.mode == Mode::Ex)?;
-    Some((domain(&lock.resource)?, holder))
+    let name = domain(&lock.resource)?;
+    Some((name, holder))
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
-//! The key `xen/domain/NAME`: a domain that the cluster keeps running.
+//! The key `xen/domain/NAME`: the **enrolment** of a domain, which tells the cluster to keep that domain running.
+//!
+//! `xen-domctl enroll` writes it, with the domain's configuration and its policy for placement and failover. The
+//! xen-keeper of each host reads it, and so can start the domain when its host is lost.
 
 use std::net::SocketAddr;
 
@@ -31,7 +34,8 @@ pub struct Enrolment {
     /// Why the domain is stopped or given up.
     #[serde(default, skip_serializing_if = "Reason::is_none")]
     pub why: Reason,
-    /// `stop` or `restart` asks the guest to shut down. This is when its host got the lock, so no later run is meant.
+    /// Set while `xen-domctl stop` or `restart` asks the guest to shut down. The value is the time when the guest's
+    /// host got the domain's lock, so that the request does not apply to a later run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asked: Option<u64>,
     /// `xen-domctl remove` refuses the domain.
@@ -64,9 +68,10 @@ pub struct Enrolment {
     /// A migration is called off if the guest would stand still for longer than this, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_pause_ms: Option<u64>,
-    /// The most bytes, and the most requests, that each disk of the guest may read in a second, and write.
+    /// The most bytes that each disk of the guest may read in a second, and write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_rate: Option<u64>,
+    /// The same limit in requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_iops: Option<u32>,
     /// How many copies each of the domain's volumes should have. `None`: keep the present number.

@@ -6,13 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
-/// [`Group::moved`] has at most this many volumes, and this many letters of each id.
+/// [`Group::moved`] has at most this many volumes.
 const MAX_MOVED: usize = 128;
+/// It has only this many letters of each volume's id.
 const ID_LETTERS: usize = 8;
 
-/// A metadata area counts as nearly full at this percentage. At the next one no new guest is enrolled, because the
-/// snapshots of backups and the rebuilds of lost copies need room there too.
+/// A metadata area counts as nearly full at this percentage.
 pub const METADATA_WARNING: u8 = 80;
+/// At this percentage no new guest is enrolled, because the snapshots of backups and the rebuilds of lost copies need
+/// room there too.
 pub const METADATA_FULL: u8 = 90;
 
 /// The record of a volume group. `committed` and `begun` are sequence numbers of its LVM metadata.
@@ -52,7 +54,7 @@ pub struct Group {
     /// The volumes that enrolled domains refer to but that do not exist in the group, as VG/LV.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lacks: Vec<String>,
-    /// The volumes that have left extents most recently, as by a rebuild or a move, each with the sequence number of
+    /// The volumes that were last moved to other extents, as by a rebuild or `pvmove`, each with the sequence number of
     /// that change. The size of a key is limited, so a volume goes by the first letters of its own id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub moved: BTreeMap<String, u32>,
@@ -140,6 +142,7 @@ impl Group {
         self.moves > 0 || self.rebuilds > 0
     }
 
+    /// What a host may do with metadata that has this sequence number.
     #[must_use]
     pub fn standing(&self, seqno: u32) -> Standing {
         match seqno {
@@ -157,7 +160,7 @@ impl Group {
             *seqno = self.begun;
         }
         self.moved.extend(volumes.map(|id| (id.chars().take(ID_LETTERS).collect(), self.begun)));
-        let mut newest = Vec::from_iter(std::mem::take(&mut self.moved));
+        let mut newest: Vec<_> = std::mem::take(&mut self.moved).into_iter().collect();
         newest.sort_by_key(|(_, seqno)| std::cmp::Reverse(*seqno));
         self.moved = newest.into_iter().take(MAX_MOVED).collect();
     }
@@ -165,7 +168,8 @@ impl Group {
     /// Whether the volume with this id is known to have moved after the metadata `seqno`.
     #[must_use]
     pub fn has_moved(&self, volume: &str, seqno: u32) -> bool {
-        volume.get(..ID_LETTERS).and_then(|id| self.moved.get(id)).is_some_and(|moved| *moved > seqno)
+        let Some(id) = volume.get(..ID_LETTERS) else { return false };
+        self.moved.get(id).is_some_and(|moved| *moved > seqno)
     }
 }
 

@@ -1,9 +1,11 @@
-//! What an event of the history says. The history stores a sentence, which `xen-domctl history` prints for scripts too.
+//! The kinds of event in a guest's history, such as a start, a migration or a crash. The history stores each as a
+//! sentence, which `xen-domctl history` also prints for scripts. This file converts between the enum and the sentence.
 
 use std::fmt;
 
 use super::Reason;
 
+// The fixed parts of the sentences that also have a variable part.
 const FAILED: &str = " (has failed)";
 const MOVED: &str = "has moved to ";
 const OFF: &str = "is off: ";
@@ -13,7 +15,7 @@ const DESTROYED: &str = ", and is destroyed";
 /// What has happened to a guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Happening {
-    /// A person has typed this command line. A keeper has done or seen everything else.
+    /// A person has typed this command line. All other events are recorded by xen-keeper.
     Typed {
         command: String,
         has_failed: bool,

@@ -1,6 +1,7 @@
-//! The keys `history/NUMBER`: what has happened to the guests. Each key is a page with one JSON object a line.
+//! The keys `history/NUMBER`: a log of what has happened to the guests, for `xen-domctl history`. Each key is a page
+//! with one JSON object a line. When there are too many pages, the oldest is deleted.
 //!
-//! The keys are outside `xen/`, so that no keeper reads them or wakes up for them.
+//! The keys are outside `xen/`, so that no xen-keeper reads them or wakes up for them.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,11 +14,12 @@ const PAGES: usize = 48;
 const PAGE: usize = 4 << 10;
 /// The longest text of an event, in characters.
 const MAX_TEXT: usize = 200;
-/// In each round one of the competing writers succeeds.
+/// How often a write is repeated after another host has changed the page first.
 const MAX_TRIES: usize = 100;
-/// Stands in the place of a user for what nobody has typed.
+/// The `user` of an event that no person has caused.
 pub const KEEPER: &str = "xen-keeper";
 
+/// One line of the history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Line", into = "Line")]
 pub struct Event {
@@ -63,6 +65,8 @@ impl Event {
         Ok(pages.iter().flat_map(|page| page.value.lines()).flat_map(serde_json::from_str).collect())
     }
 
+    /// Adds this event to the history.
+    ///
     /// # Errors
     /// The cluster has no majority, or its keys are full.
     pub fn append(self, client: &mut Client) -> Result<(), ClientError> {
@@ -86,7 +90,7 @@ impl Event {
 
 /// Adds the line to the last of `pages`, or to a new page. The oldest pages go first if there would be too many.
 fn write_line(client: &mut Client, pages: &[KeyEntry], line: &str) -> Result<(), ClientError> {
-    let (key, value, revision) = next_write(pages.last(), line);
+    let PageWrite { key, value, revision } = next_write(pages.last(), line);
     let is_new_page = revision == 0;
     let surplus = (pages.len() + usize::from(is_new_page)).saturating_sub(PAGES);
     for old in &pages[..surplus] {
@@ -96,15 +100,23 @@ fn write_line(client: &mut Client, pages: &[KeyEntry], line: &str) -> Result<(),
     Ok(())
 }
 
-/// The key that gets the line, its new value, and its present revision.
-fn next_write(last: Option<&KeyEntry>, line: &str) -> (String, String, u64) {
+/// The new value for a page.
+struct PageWrite {
+    key: String,
+    value: String,
+    /// The page's present revision. 0: the page is new.
+    revision: u64,
+}
+
+/// Appends the line to the `last` page if it has room, and otherwise begins the next page.
+fn next_write(last: Option<&KeyEntry>, line: &str) -> PageWrite {
     match last {
         Some(page) if page.value.len() + line.len() < PAGE => {
-            (page.key.clone(), format!("{}\n{line}", page.value), page.revision)
+            PageWrite { key: page.key.clone(), value: format!("{}\n{line}", page.value), revision: page.revision }
         }
         _ => {
             let number = last.and_then(|page| page.key.strip_prefix(HISTORY)?.parse::<u32>().ok()).unwrap_or(0);
-            (format!("{HISTORY}{:010}", number.saturating_add(1)), line.into(), 0)
+            PageWrite { key: format!("{HISTORY}{:010}", number.saturating_add(1)), value: line.into(), revision: 0 }
         }
     }
 }

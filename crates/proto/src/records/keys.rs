@@ -1,4 +1,8 @@
-//! The names of all keys. [`PLAN`], [`REPOSITORY`] and [`TOLD`] are whole keys, and every other constant is a prefix of keys.
+//! The names of all keys in the cluster's key-value store, in one place, so that writers and readers agree on them.
+//! fivenines-keys(5) says what each key has.
+//!
+//! [`PLAN`], [`REPOSITORY`] and [`TOLD`] are whole keys, and every other constant is a prefix of keys. The functions
+//! build the key for one domain, node or group.
 
 /// All keys about domains and their disks, except those of the [`REGISTRY`].
 pub const XEN: &str = "xen/";

@@ -1,16 +1,19 @@
-//! The key `fence/machines/NODE`: the hardware on which a node runs, as far as its fence devices depend on that. Only the
-//! node's own xen-keeper writes it.
+//! The key `fence/machines/NODE`: the hardware on which a node runs, recognised by its NICs. If a node's system disk is
+//! moved to another machine, its fence devices would still switch the old one. The node's own xen-keeper writes this
+//! key to notice such a move.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
+/// The value of the key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Machine {
     /// The Ethernet addresses of the NICs that the machine has had, without colons.
     pub cards: BTreeSet<String>,
-    /// The fingerprints of the fence methods that the node had when it came to this machine from another one.
+    /// The fingerprints of the fence methods that the node had when it came to this machine from another one. They may
+    /// still lead to that other machine.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub doubted: BTreeSet<String>,
     /// Fields that only later versions know. They are written back unchanged.

@@ -22,6 +22,7 @@ pub struct Maintenance {
     pub unknown: Map<String, Value>,
 }
 
+/// The move of one domain away from the host in maintenance.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moved {
     pub to: String,
@@ -33,8 +34,11 @@ pub struct Moved {
 /// The hosts in maintenance that run no domain any more.
 #[must_use]
 pub fn vacated(status: &Status, entries: &[KeyEntry], locks: &[LockState]) -> BTreeSet<String> {
-    let is_on = |node: &str| value_of(entries, &keys::maintenance(node)).is_some_and(|it: Maintenance| it.on);
+    let is_in_maintenance = |node: &str| {
+        let record: Option<Maintenance> = value_of(entries, &keys::maintenance(node));
+        record.is_some_and(|record| record.on)
+    };
     let has_domain = |node: &str| locks.iter().filter_map(domain_lock::held).any(|(_, holder)| holder.node == node);
     let nodes = status.members.iter().map(|member| &member.name);
-    nodes.filter(|node| is_on(node) && !has_domain(node)).cloned().collect()
+    nodes.filter(|node| is_in_maintenance(node) && !has_domain(node)).cloned().collect()
 }

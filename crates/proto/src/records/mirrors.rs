@@ -1,6 +1,8 @@
-//! The key `xen/mirrors/ID`: which legs of a host-mirrored volume are in sync. The host that holds the volume's
-//! exclusive lock changes the key: vg-tool whenever it loads a table, and vg-keeper in between. Others only give up a leg
-//! whose disk was replaced or has lost writes.
+//! The key `xen/mirrors/ID`: which **legs** (copies) of a volume that its host mirrors are in sync. It keeps any host
+//! from activating the volume on a stale leg while the other leg's disk is unreachable.
+//!
+//! The host that holds the volume's exclusive lock changes the key: vg-tool whenever it loads a table, and vg-keeper in
+//! between. Other hosts only mark a leg as stale whose disk was replaced or has lost writes.
 
 use std::ops::Range;
 
@@ -26,6 +28,7 @@ pub struct Mirror {
     pub other: Map<String, serde_json::Value>,
 }
 
+/// One copy of a mirrored volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Leg {
@@ -38,14 +41,15 @@ pub struct Leg {
     /// This stale leg is slow, or its host is in maintenance. So the leg is not used even if its disk answers.
     #[serde(default)]
     pub rests: bool,
-    /// The leg's resync has held its guest up, so it rests from `start` until `end`, in seconds since 1970.
+    /// The leg's resync has slowed its guest down, so the leg is not used during this time, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rest: Option<Range<u64>>,
     /// Some of the leg's data is on another disk than its bitmap. md flushes only the bitmap's disk before it clears a
     /// bit, so nothing names the writes that the other disk's cache can lose.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub split: bool,
-    /// The leg's `since` when its newer writes were given up. Read it with [`Leg::has_given_up_writes`].
+    /// Set if an administrator has chosen an older leg with `--accept-stale`, and so has abandoned this leg's newer
+    /// writes. The value is the leg's `since` at that time. Read it with [`Leg::has_given_up_writes`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub given_up: Option<u64>,
     /// The hidden volume with the leg's data. Its field `array` is the id of the whole mirrored volume.
@@ -66,7 +70,10 @@ impl Serialize for Leg {
 
 impl<'de> Deserialize<'de> for Leg {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::deserialize(deserializer).map(|leg| Self { rebuild: leg.rebuild && !leg.copy.lost_cache, ..leg })
+        // This calls the derived function, which `remote = "Self"` makes an inherent one.
+        let mut leg = Self::deserialize(deserializer)?;
+        leg.rebuild &= !leg.copy.lost_cache;
+        Ok(leg)
     }
 }
 
@@ -102,11 +109,11 @@ impl Leg {
 #[must_use]
 pub fn whole_name(part: &str) -> &str {
     let whole = |ending| part.rsplit_once(ending).map(|(whole, _)| whole);
-    ["_rimage_", "_rmeta_", "_mimage_", "_mlog"]
-        .into_iter()
-        .find_map(whole)
-        .filter(|it| it.contains('/'))
-        .unwrap_or(part)
+    match ["_rimage_", "_rmeta_", "_mimage_", "_mlog"].into_iter().find_map(whole) {
+        // Without a slash before it, the ending is a part of the group's name.
+        Some(name) if name.contains('/') => name,
+        _ => part,
+    }
 }
 
 /// Why a volume cannot be used with the reachable legs.

@@ -1,4 +1,5 @@
-//! How long an enrolled domain did not run, and why: the key `xen/outages/NAME`. All times are in seconds since 1970.
+//! The key `xen/outages/NAME`: when an enrolled domain was down, and why. The domain's availability is computed from
+//! this [`Ledger`]. All times are in seconds since 1970.
 
 use std::collections::BTreeMap;
 
@@ -211,7 +212,8 @@ impl Ledger {
     #[must_use]
     pub fn stalled(mut self, stalls: &[Stall]) -> Self {
         for stall in stalls {
-            if stall.until.is_none_or(|until| until > self.last_end()) {
+            let is_new = stall.until.is_none_or(|until| until > self.last_end());
+            if is_new {
                 let from = self.open.map_or(stall.from, |open| open.from);
                 while self.outages.last().is_some_and(|last| last.why == stall.why && last.from > from) {
                     self.outages.pop();
@@ -307,7 +309,8 @@ impl Ledger {
         Self { open: None, ..self.clone() }
     }
 
-    /// Corrects a ledger whose last outage ends in the future, as written by a host with a wrong clock.
+    /// Corrects a ledger whose last outage ends in the future, as written by a host with a wrong clock. `None`: the
+    /// ledger needs no correction.
     #[must_use]
     pub fn corrected(&self, now: u64) -> Option<Self> {
         let last = self.outages.last().filter(|last| last.end() > now.saturating_add(CLOCKS))?;

@@ -1,4 +1,5 @@
-//! The key `xen/plan`: which host is to start which domain.
+//! The key `xen/plan`: which host is to start which domain. The xen-keepers of all hosts follow this one plan, so that
+//! they do not compete for the same domain or the same memory.
 
 use std::collections::BTreeMap;
 

@@ -15,6 +15,7 @@ use crate::ctl::{KeyEntry, MemberState, Status};
 /// A volume is named by the first characters of its UUID, so that hundreds fit into one key.
 pub const SHORT_ID: usize = 6;
 
+/// One host's report: the value of its key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reach {
     /// By the id of the group.
@@ -25,7 +26,7 @@ pub struct Reach {
 /// One host's view of the disks of one group, as PV ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disks {
-    /// The disks that the host reads without AoE.
+    /// The disks that the host reads without AoE: its local disks.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub own: BTreeSet<String>,
     /// The disks that it reads over AoE.
@@ -68,6 +69,7 @@ pub enum Absence {
     Missing,
 }
 
+/// The encrypted device below a disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Luks {
     /// The UUID in the header.
@@ -85,7 +87,8 @@ impl Luks {
 }
 
 impl Disks {
-    /// The view that follows this one. `read` has each disk that the host reads now, and whether it is its own.
+    /// The view that follows this one. `read` has the id of each disk that the host reads now, and whether that disk is
+    /// the host's own. An own disk that is not read any more has failed.
     #[must_use]
     pub fn next(&self, read: impl IntoIterator<Item = (String, bool)>) -> Self {
         let mut next = Self { failed: &self.own | &self.failed, ..Self::default() };
@@ -143,7 +146,7 @@ pub struct Views {
     /// For each member, the disks that it reads and that count in the vote.
     counted: BTreeMap<String, BTreeSet<String>>,
     members: BTreeSet<String>,
-    /// See [`Group::behind`].
+    /// The disks that lack the group's newest metadata.
     behind: Vec<String>,
     /// See [`Group::size`].
     size: u64,
@@ -157,6 +160,7 @@ impl Views {
         entries: &[KeyEntry],
         record: impl Fn(&str) -> Option<&'a Group>,
     ) -> BTreeMap<String, Self> {
+        // For each group, the report of each node.
         let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
         for entry in entries {
             let Some(node) = entry.key.strip_prefix(REACH) else { continue };
@@ -208,7 +212,8 @@ impl Views {
         others.map(|(other, _)| other.as_str())
     }
 
-    /// Hosts vote, not disks: one host may have more disks than all others together.
+    /// Whether fewer than half of the hosts read a disk that `node` misses. Hosts vote, not disks: one host may have
+    /// more disks than all others together.
     fn is_healthy(&self, node: &str) -> bool {
         let voters = self.counted.iter().filter(|(other, disks)| *other == node || !disks.is_empty()).count();
         let against = self.against(node).count();

@@ -1,4 +1,5 @@
-//! The key `xen-domctl/NAME`. It keeps a domain's UUID from one start to the next, and lists what the domain uses.
+//! The key `xen-domctl/NAME`. It keeps a domain's UUID from one start to the next. It also lists the volumes, disks and
+//! Ethernet addresses that the domain uses, so that no other domain in the cluster is started with the same ones.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,6 +7,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+/// The value of the key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
     pub uuid: String,

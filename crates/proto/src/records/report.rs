@@ -1,4 +1,7 @@
-//! The key `xen/host/NODE`: the report of a xen-keeper about its host.
+//! The key `xen/host/NODE`, in which each host's xen-keeper publishes the host's capacity and its problems. The keepers
+//! of all hosts use these reports to choose a host for each domain, and `cluster-stat` shows them.
+//!
+//! An **enrolled** domain is one that the cluster keeps running.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +13,7 @@ use super::processor::{GuestCpu, HostCpu};
 use super::{Defect, DefectCause, Need, keys, value_of};
 use crate::ctl::{KeyEntry, MemberState, Status};
 
+/// The value of the key.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     /// The total memory for enrolled domains on this host, in MiB. Unlike free memory, it stays the same when a domain
@@ -19,7 +23,8 @@ pub struct Report {
     /// Domains that ran here without being enrolled when `room` was measured. `room` does not include their memory.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub strangers: BTreeSet<String>,
-    /// The MiB by which domains ran smaller than they are enrolled. `room` includes them, but their ends do not free them.
+    /// The domains that ran with less memory than their enrolment says, each with the difference in MiB. `room`
+    /// includes these differences, but the end of such a domain does not free them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub short: BTreeMap<String, u64>,
     /// The MAC addresses of this host's NICs. Other hosts use them to find out which host serves an AoE disk.
@@ -32,13 +37,14 @@ pub struct Report {
     /// in `refused`, a domain stays listed during that try, until it runs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub retries: BTreeMap<String, u64>,
-    /// Why this host is the last choice for domains.
+    /// If not empty, this host is the last choice for domains, and this is the reason.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub no_starts: String,
-    /// With `no_starts`, the domains that run here. Any other that the next keeper finds here has come meanwhile.
+    /// While `no_starts` is set, the domains that run here. After a restart, the keeper knows from this list which
+    /// domains have arrived in the meantime.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub still_runs: Option<BTreeSet<String>>,
-    /// What a failover to this host needs, and does not run or exist there.
+    /// The daemons and devices that a failover to this host needs, and that do not run or exist here.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub missing: BTreeSet<Part>,
     /// The things that enrolled domains need and this host lacks.
@@ -119,11 +125,8 @@ impl Report {
     /// `missing` and `defects` count only for the time in `found`. A stored report may have them from an earlier one.
     #[must_use]
     pub fn without_outdated(self) -> Self {
-        if self.found.zip(self.time).is_some_and(|(found, time)| found != time) {
-            Self { missing: BTreeSet::new(), defects: Vec::new(), found: None, ..self }
-        } else {
-            self
-        }
+        let is_outdated = matches!((self.found, self.time), (Some(found), Some(time)) if found != time);
+        if is_outdated { Self { missing: BTreeSet::new(), defects: Vec::new(), found: None, ..self } } else { self }
     }
 }
 
@@ -183,7 +186,10 @@ pub fn hosts_by_owner(status: &Status, entries: &[KeyEntry]) -> BTreeMap<String,
     let mut hosts = BTreeMap::new();
     for member in members {
         let report: Report = value_of(entries, &keys::host(&member.name)).unwrap_or_default();
-        hosts.extend(report.macs.into_iter().chain([member.name.clone()]).map(|owner| (owner, member.name.clone())));
+        for mac in report.macs {
+            hosts.insert(mac, member.name.clone());
+        }
+        hosts.insert(member.name.clone(), member.name.clone());
     }
     hosts
 }

@@ -1,50 +1,61 @@
-//! Keeps room among the keys for a failover, which writes a plan and the records of stale copies.
+//! Keeps the cluster's key-value store from filling up. The store has a fixed size, and a failover must always be able
+//! to write its plan and the records of stale copies.
 //!
-//! History and the maps of changes use what room there is. They give way when the keys fill up, history first. What is left
-//! then is *needed*: it grows only with the number of guests, and new guests are refused in time.
+//! Two kinds of data can be dropped: the history (events and single outages), and the **maps of changes**, which are
+//! the bitmaps that let a backup read only changed blocks. They are dropped when the store gets full, history first.
+//! All other data is **needed**. It grows only with the number of guests, and new guests are refused in time.
 
 use super::keys::{CHANGES, HISTORY, OUTAGES};
 use super::outages::Ledger;
 use crate::ctl::{Client, ClientError, Fill, KeyEntry, MAX_TOTAL};
 
-/// Percentages of what is needed.
+/// There is a warning when the needed data fills this percentage of the store.
 pub const WARNING: usize = 63;
+/// No new guest is enrolled when the needed data fills this percentage.
 pub const NO_NEW_GUESTS: usize = 68;
-/// Percentages of all that is stored. Something that gives way does so until [`SLACK`] less is stored.
+/// History is dropped when all data together fills this percentage.
 pub const HISTORY_YIELDS: usize = 70;
+/// Maps of changes are dropped at this percentage.
 pub const MAPS_YIELD: usize = 75;
+/// At this percentage a failover is in danger.
 pub const DANGER: usize = 90;
+/// Data is dropped until the store is this many percent below the level at which the dropping began.
 const SLACK: usize = 2;
 
 /// What the cluster can do without.
 #[derive(Debug, Clone, Copy)]
-enum Spare {
+enum Expendable {
     /// The pages of events, except this many.
     Events(usize),
     /// The single outages of each guest, except this many. Their sums stay.
     Outages(usize),
-    /// The next backup of the volume reads all of it.
+    /// The maps of changes. Without its map, the next backup of a volume reads all of it.
     Maps,
 }
 
-const DEEPEST_CUTS: [Spare; 3] = [Spare::Outages(2), Spare::Events(1), Spare::Maps];
-const CUTS_IN_ORDER: [Spare; 5] =
-    [Spare::Events(8), Spare::Outages(10), DEEPEST_CUTS[0], DEEPEST_CUTS[1], DEEPEST_CUTS[2]];
+/// All that can be dropped.
+const DEEPEST_CUTS: [Expendable; 3] = [Expendable::Outages(2), Expendable::Events(1), Expendable::Maps];
+const CUTS_IN_ORDER: [Expendable; 5] =
+    [Expendable::Events(8), Expendable::Outages(10), DEEPEST_CUTS[0], DEEPEST_CUTS[1], DEEPEST_CUTS[2]];
 
-/// A shorter value for a key, or none.
+/// A change that makes one key smaller.
 struct Cut {
     entry: KeyEntry,
+    /// The shorter value. `None`: the key is deleted.
     value: Option<String>,
 }
 
 impl Cut {
     fn saved_bytes(&self) -> usize {
         let KeyEntry { key, value, .. } = &self.entry;
-        self.value.as_ref().map_or(key.len() + value.len(), |shorter| value.len().saturating_sub(shorter.len()))
+        match &self.value {
+            Some(shorter) => value.len().saturating_sub(shorter.len()),
+            None => key.len() + value.len(),
+        }
     }
 }
 
-impl Spare {
+impl Expendable {
     /// The cuts, in the order in which they are made.
     fn cuts(self, client: &mut Client) -> Result<Vec<Cut>, ClientError> {
         let removal = |entry| Cut { entry, value: None };
@@ -57,8 +68,9 @@ impl Spare {
             Self::Outages(kept) => {
                 let shorten = |entry: KeyEntry| {
                     let ledger = serde_json::from_str::<Ledger>(&entry.value).ok()?.listing(kept);
-                    Some(Cut { value: Some(serde_json::to_string(&ledger).ok()?), entry })
-                        .filter(|cut| cut.saved_bytes() > 0)
+                    let shorter = serde_json::to_string(&ledger).ok()?;
+                    let cut = Cut { entry, value: Some(shorter) };
+                    if cut.saved_bytes() > 0 { Some(cut) } else { None }
                 };
                 let (_, ledgers) = client.keys(OUTAGES, true)?;
                 ledgers.into_iter().filter_map(shorten).collect()
@@ -83,11 +95,12 @@ fn percent(bytes: usize) -> usize {
 /// cluster-join does not answer.
 pub fn needed(client: &mut Client, fill: Option<Fill>) -> Result<Option<usize>, ClientError> {
     let Some(mut fill) = fill.filter(|fill| fill.percent() >= WARNING) else { return Ok(None) };
-    for spare in DEEPEST_CUTS {
-        let cuts = spare.cuts(client)?;
+    for expendable in DEEPEST_CUTS {
+        let cuts = expendable.cuts(client)?;
         fill.bytes = fill.bytes.saturating_sub(cuts.iter().map(Cut::saved_bytes).sum());
     }
-    Ok(Some(fill.percent()).filter(|needed| *needed >= WARNING))
+    let needed = fill.percent();
+    Ok(if needed >= WARNING { Some(needed) } else { None })
 }
 
 /// Whether a new map of changes with this many bytes may be stored.
@@ -104,15 +117,15 @@ pub fn make(client: &mut Client, mut bytes: usize) -> Result<(usize, usize), Cli
     let percent_before = percent(bytes);
     let mut history = 0;
     let mut maps = 0;
-    for spare in CUTS_IN_ORDER {
-        let is_map = matches!(spare, Spare::Maps);
+    for expendable in CUTS_IN_ORDER {
+        let is_map = matches!(expendable, Expendable::Maps);
         let level = if is_map { MAPS_YIELD } else { HISTORY_YIELDS };
         // Maps go only if the keys are still too full without the history.
         let is_too_full = if is_map { percent(bytes) >= level } else { percent_before >= level };
         if !is_too_full || percent(bytes) < level - SLACK {
             continue;
         }
-        for cut in spare.cuts(client)? {
+        for cut in expendable.cuts(client)? {
             let saved = cut.saved_bytes();
             client.replace(&cut.entry.key, cut.value, cut.entry.revision)?;
             bytes = bytes.saturating_sub(saved);

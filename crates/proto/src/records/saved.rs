@@ -1,4 +1,5 @@
-//! The key `xen/saved/NAME`: a domain whose memory is in a file.
+//! The key `xen/saved/NAME`: a domain whose memory is in a file. A guest that resumes on disks which have changed since
+//! would corrupt them. So this record allows only one file to be restored, once, and only if the disks look unchanged.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -42,5 +43,6 @@ pub struct Fingerprint {
     pub vdev: String,
     /// The size of the disk in bytes.
     pub size: u64,
+    /// A checksum of the first and the last sectors of the disk.
     pub crc: u32,
 }

@@ -1,4 +1,5 @@
-//! The key `xen/scrubs/NAME`: the result of the last comparison of a domain's copies.
+//! The key `xen/scrubs/NAME`: the result of a domain's last **scrub**, which reads all copies of its mirrored disks and
+//! compares them. That finds bad sectors and silent damage while another copy can still repair them.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -10,6 +11,7 @@ pub const SCRUB_EVERY: u64 = 30 * 86_400;
 /// The key space is small, so a record has at most this many volumes, and this many places of each.
 const MAX_RECORDED: usize = 3;
 
+/// The value of the key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scrub {
     /// When the scrub ended, in seconds since 1970.
@@ -24,7 +26,7 @@ pub struct Scrub {
     /// The copies that had unreadable sectors, as VG/LV.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreadable: Vec<String>,
-    /// Read it with [`Scrub::volumes`].
+    /// Where the differences are. Read it with [`Scrub::volumes`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub located: Option<Located>,
     #[serde(flatten)]
@@ -35,10 +37,14 @@ impl Scrub {
     /// The first raid1 volumes in which this scrub has found differences that count.
     #[must_use]
     pub fn volumes(&self) -> &[Differences] {
-        self.located.as_ref().filter(|located| located.time == self.time).map_or(&[], |located| &located.volumes)
+        match &self.located {
+            Some(located) if located.time == self.time => &located.volumes,
+            _ => &[],
+        }
     }
 }
 
+/// The places of the differences that one scrub has found.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Located {
@@ -57,7 +63,7 @@ impl Located {
         };
         let volumes: Vec<_> =
             volumes.iter().filter(|found| found.different > 0).take(MAX_RECORDED).map(shorten).collect();
-        (!volumes.is_empty()).then_some(Self { time, volumes })
+        if volumes.is_empty() { None } else { Some(Self { time, volumes }) }
     }
 }
 
@@ -74,15 +80,18 @@ pub struct Differences {
     pub places: Vec<Place>,
 }
 
+/// One copy of a scrubbed raid1 volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ScrubbedLeg {
     pub volume: String,
+    /// The host whose disks store the leg.
     pub home: String,
     /// How much of all differences is blank on this leg.
     pub blank: u64,
 }
 
+/// A range of bytes in which the legs differ.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Place {

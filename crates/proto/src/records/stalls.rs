@@ -1,5 +1,5 @@
-//! The key `xen/stalls/NODE`: the volumes of a host on which nothing moves. vg-keeper writes the key, and deletes it when
-//! nothing stands still. cluster-stat shows the key, but no program acts on it.
+//! The key `xen/stalls/NODE`: the volumes of a host whose I/O, resync or move makes no progress. vg-keeper writes the
+//! key, and deletes it when nothing is stalled. cluster-stat shows the key, but no program acts on it.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,8 @@ pub struct Stall {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Stalled {
-    /// Requests wait in a gate, because its disk has failed and the guest cannot go on without it.
+    /// Requests are queued in the volume's gate (a device-mapper device in front of it), because its disk has failed
+    /// and the guest cannot go on without that disk.
     Gate,
     /// A disk's driver neither finishes nor fails its requests.
     Driver,

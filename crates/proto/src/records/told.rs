@@ -1,5 +1,5 @@
-//! The key `xen/told`: the last event for which `cluster-stat --notify` has run an administrator's programs. The key
-//! makes sure that only one host sends the notification for each change.
+//! The key `xen/told`: the last alert that was sent. `cluster-stat --notify` runs an administrator's notification
+//! programs when the cluster's problems change. The key makes sure that only one host does so for each change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,8 @@ impl Level {
     }
 }
 
-/// Stands for a list of failovers. Each further failover makes it greater, and a guest's removal never does.
+/// A summary of the recent failovers, which shows by comparison whether there is a new one to report. Each further
+/// failover makes it greater, and the removal of a guest never does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Failovers {
     /// When the newest one began, in seconds since 1970.
@@ -37,6 +38,7 @@ pub struct Failovers {
     pub count: usize,
 }
 
+/// The last alert, and how far its delivery has come.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Told {
     /// The CRC32 of the sorted causes of the problems, each followed by a newline. 0: there is no problem.

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use super::keys::UNFLUSHED;
 use crate::ctl::{Client, ClientError, KeyEntry, KeyOwner};
 
+/// The value of the key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Unflushed {

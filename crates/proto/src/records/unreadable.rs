@@ -1,5 +1,6 @@
-//! The key `xen/unreadable/ID`: the places where a copy, or a volume without a mirror, cannot be read. Whoever meets such
-//! a place adds it. vg-keeper and vg-tool write it again from another copy if they can, and then take it out.
+//! The key `xen/unreadable/ID`: the bad sectors of a mirror's copy, or of a volume without a mirror. A program that
+//! meets a bad sector adds it. vg-keeper and vg-tool rewrite it from another copy if they can, and then remove it from
+//! the key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -15,6 +16,7 @@ pub const PAGE: u64 = 4096;
 /// A key lists at most this many pages. A disk with more is failing as a whole.
 pub const MOST_PAGES: usize = 256;
 
+/// The value of the key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unreadable {
     /// The volume or the leg, as VG/LV.
@@ -42,7 +44,9 @@ impl Unreadable {
     #[must_use]
     pub fn all(entries: &[KeyEntry]) -> BTreeMap<String, Self> {
         let read = |entry: &KeyEntry| {
-            Some((entry.key.strip_prefix(UNREADABLE)?.to_owned(), serde_json::from_str(&entry.value).ok()?))
+            let id = entry.key.strip_prefix(UNREADABLE)?;
+            let record: Self = serde_json::from_str(&entry.value).ok()?;
+            Some((id.to_owned(), record))
         };
         entries.iter().filter_map(read).collect()
     }
@@ -59,7 +63,9 @@ impl Unreadable {
     /// The cluster has no majority.
     pub fn get(client: &mut Client, id: &str) -> Result<(Self, u64), ClientError> {
         let (_, entry) = client.get(&format!("{UNREADABLE}{id}"), false)?;
-        Ok(entry.map(|it| (serde_json::from_str(&it.value).unwrap_or_default(), it.revision)).unwrap_or_default())
+        let Some(entry) = entry else { return Ok((Self::default(), 0)) };
+        let record = serde_json::from_str(&entry.value).unwrap_or_default();
+        Ok((record, entry.revision))
     }
 
     /// Replaces what the record of the volume `id` says about the ranges that were searched. A record without pages is
@@ -92,6 +98,7 @@ impl Unreadable {
         client.replace(&format!("{UNREADABLE}{id}"), value, revision).map(drop)
     }
 
+    /// This record with the result of the search in place of what it said about the searched ranges.
     fn after(&self, volume: &str, searched: &Searched) -> Self {
         let others = self.pages.iter().filter(|page| !searched.ranges.iter().any(|range| range.contains(page)));
         let pages = others.chain(&searched.pages).copied().take(MOST_PAGES).collect();

@@ -1,10 +1,12 @@
-//! The key `lvm/vouch/NODE/ID`: asks the vg-keeper of NODE whether an NVMe/TCP connection of that host is unbroken. The
-//! disk's host asks in this way while the nvme-disks of NODE does not answer.
+//! The key `lvm/vouch/NODE/ID`: a question to the vg-keeper of NODE, whether an NVMe/TCP connection of that host is
+//! still unbroken. The host that exports the disk normally asks the daemon nvme-disks of NODE, and uses this key while
+//! that daemon does not answer.
 //!
 //! Each question has a new ID, so its answer is never older than the question.
 
 use serde::{Deserialize, Serialize};
 
+/// The value of the key. vg-keeper writes its answer into it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Question {
     /// The name of the connection's subsystem.

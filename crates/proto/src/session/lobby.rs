@@ -1,4 +1,5 @@
-//! The connections whose callers have not proved yet that they have the cluster's key.
+//! Limits the number of connections whose callers have not proved yet that they have the cluster's key. The **lobby**
+//! is the list of these connections, and each has a **seat** in it.
 //!
 //! Anybody who reaches a daemon's port can open such connections, and keep them open. So a full lobby never refuses the
 //! newcomer, who may have the key. It closes the oldest connection of the address that has the most.
@@ -15,6 +16,7 @@ pub const SEATS: usize = 64;
 #[derive(Debug, Clone, Default)]
 pub struct Lobby(Arc<Mutex<Waiting>>);
 
+/// Each waiting connection, with its caller's address.
 type Waiting = Vec<(IpAddr, Arc<TcpStream>)>;
 
 /// A connection's place in the lobby. Drop it when the handshake has ended, so that the connection is left alone.
@@ -31,8 +33,11 @@ impl Lobby {
         let mut waiting = self.waiting();
         waiting.push((from, Arc::clone(&stream)));
         if waiting.len() > SEATS {
-            let with_same_address =
-                |at: &usize| waiting.iter().filter(|(address, _)| *address == waiting[*at].0).count();
+            let with_same_address = |at: &usize| {
+                let (wanted, _) = &waiting[*at];
+                waiting.iter().filter(|(address, _)| address == wanted).count()
+            };
+            // Among equals, `min_by_key` returns the first, and so the oldest.
             let oldest = (0..waiting.len()).min_by_key(|at| Reverse(with_same_address(at))).unwrap_or(0);
             let (_, evicted) = waiting.remove(oldest);
             close(&evicted);

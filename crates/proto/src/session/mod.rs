@@ -34,6 +34,7 @@ pub const MAX_HELLO: usize = 4096;
 /// The shortest message of the handshake, in bytes: a Curve25519 key and the tag of an empty payload.
 const MIN_GREETING: usize = 48;
 
+// The first byte of a Noise message: whether it ends the application's message, or more follows.
 const LAST: u8 = 0;
 const MORE: u8 = 1;
 
@@ -43,6 +44,7 @@ pub struct Sender {
     stream: TcpStream,
     state: Arc<StatelessTransportState>,
     nonce: u64,
+    // Reusable buffers for one Noise message: unencrypted, and as it is on the stream.
     plain: Vec<u8>,
     wire: Vec<u8>,
 }
@@ -266,6 +268,7 @@ fn write_hello(stream: &mut impl Write, noise: &mut HandshakeState, hello: &[u8]
     stream.write_all(&wire[..length + 2]).map_err(explain_timeout)
 }
 
+/// Reads one message of the handshake, still encrypted.
 fn read_wire(stream: &mut impl Read) -> io::Result<Vec<u8>> {
     let Some(length) = read_length(stream, false)? else { return Err(io::ErrorKind::UnexpectedEof.into()) };
     if !(MIN_GREETING..=MAX_HELLO + 128).contains(&length) {
@@ -276,6 +279,7 @@ fn read_wire(stream: &mut impl Read) -> io::Result<Vec<u8>> {
     Ok(wire)
 }
 
+/// Decrypts a message of the handshake, and returns the peer's greeting.
 fn open_hello(wire: &[u8], noise: &mut HandshakeState) -> io::Result<Vec<u8>> {
     let mut hello = vec![0; wire.len()];
     let length = noise.read_message(wire, &mut hello).map_err(|_| Refusal::Key)?;

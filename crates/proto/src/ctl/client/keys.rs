@@ -1,4 +1,7 @@
-//! Calls about the key space and the audit log.
+//! The client's calls for the cluster's replicated key-value store, and for its audit log.
+//!
+//! Each change of a key gets the next **revision**, a number that all keys share. A writer can name the revision that
+//! it has read, so that its change is refused if another host was faster.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Calls about locks.
+//! The client's calls for the cluster's locks. A lock belongs to the client's connection, or it is **sticky**: then it
+//! belongs to the host, and outlives the program that took it.
 
 use std::time::Duration;
 
@@ -32,12 +33,15 @@ impl Whose<'_> {
 /// A lock that is held.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Granted {
+    /// The number of this grant. A later grant has a larger one.
     pub generation: u64,
     /// The resource's value block, which its holders share, and whether it is valid: see [`Value::Granted`].
     pub value: Option<(String, bool)>,
 }
 
 impl Client {
+    /// Lists all locks that are held or waited for.
+    ///
     /// # Errors
     /// As [`Client::call`].
     pub fn locks(&mut self) -> Result<Vec<LockState>, ClientError> {

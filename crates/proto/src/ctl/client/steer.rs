@@ -1,4 +1,5 @@
-//! Calls about fencing, the configuration and leaving.
+//! The client's calls for administrators' commands: they list fence operations, read and replace cluster.conf, and make
+//! this host leave the cluster.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
-//! The cluster's record of a domain's copies: the key `xen/copies/NAME`.
+//! The key `xen/copies/NAME`: which copies of a domain's mirrored disks are in sync, and which are stale. After a
+//! failover, this record keeps another host from starting the domain on stale data.
+//!
+//! A copy is a **half** if the guest mirrors it with its own md, and a **leg** if the host mirrors it. Legs are stored
+//! in [`super::mirrors`], with the same type [`Copy`](struct@Copy).
 
 mod replaced;
 mod resync;
@@ -90,8 +94,9 @@ pub struct Copy {
     pub size: u64,
     /// When the copy last became stale or in sync, or got new extents, in seconds since 1970.
     pub since: u64,
-    /// Why, in the words for scripts. See [`Wording::reason`].
+    /// The reason for the copy's state, in the words for scripts. See [`Wording::reason`].
     pub why: String,
+    /// Fields that only later versions know. They are written back unchanged.
     pub other: Map<String, serde_json::Value>,
 }
 
@@ -121,7 +126,7 @@ impl Copy {
         }
     }
 
-    /// Whether each sector of the copy has the volume's data, be it only that of the time `since`.
+    /// Whether the copy was complete at some time, so that each sector has the volume's data, though perhaps old data.
     #[must_use]
     pub fn has_had_all(&self) -> bool {
         !self.state.is_incomplete() || self.was_complete

@@ -1,5 +1,5 @@
-//! Updates the records after a disk was replaced: its copies become stale, because a copy is in sync only on the disk
-//! that it was written to. `lost` has the ids of the volumes on the replaced disk.
+//! Updates the records of mirrors after a disk was replaced. The copies on it become stale, because a copy is in sync
+//! only on the disk that it was written to. In this file, `lost` has the ids of the volumes on the replaced disk.
 
 use crate::records::copies::{Copy, Last, REBUILDING, REPLACED, Record, State};
 use crate::records::mirrors::Mirror;
@@ -21,6 +21,7 @@ impl Copy {
         self.exports.clear();
     }
 
+    /// Marks the copy as one whose disk was replaced.
     fn replace(&mut self, now: u64) {
         if self.is_in_sync() {
             self.since = now;
@@ -34,6 +35,8 @@ impl Copy {
 }
 
 impl Record {
+    /// Returns the record with the `lost` copies marked as replaced.
+    ///
     /// # Errors
     /// No in-sync copy of an array would be left.
     pub fn after_replacing(&self, lost: &[String], now: u64) -> Result<Self, Last> {
@@ -47,7 +50,8 @@ impl Record {
 }
 
 impl Mirror {
-    /// As [`Self::after_replacing`], for legs that keep their extents. They can still give the bytes of a bad sector.
+    /// As [`Self::after_replacing`], for legs that stay on their disks but need a full resync. Until then, their old
+    /// data can still stand in for a sector that the other leg cannot read.
     ///
     /// # Errors
     /// No in-sync leg would be left.
@@ -59,6 +63,8 @@ impl Mirror {
         Ok(next)
     }
 
+    /// Returns the record with each leg that has a `lost` part marked as replaced, and in need of a full resync.
+    ///
     /// # Errors
     /// No in-sync leg would be left.
     pub fn after_replacing(&self, lost: &[String], now: u64) -> Result<Self, Last> {
@@ -70,8 +76,10 @@ impl Mirror {
             has_lost_leg = true;
         }
         // A volume of type `mirror` does a full resync only if its log is cleared.
-        next.log_is_old |= has_lost_leg || self.log.as_ref().is_some_and(|log| lost.contains(log));
-        if has_lost_leg && next.legs.iter().all(|leg| !leg.copy.is_in_sync()) { Err(Last) } else { Ok(next) }
+        let has_lost_log = self.log.as_ref().is_some_and(|log| lost.contains(log));
+        next.log_is_old |= has_lost_leg || has_lost_log;
+        let has_leg_in_sync = next.legs.iter().any(|leg| leg.copy.is_in_sync());
+        if has_lost_leg && !has_leg_in_sync { Err(Last) } else { Ok(next) }
     }
 }
 

@@ -1,4 +1,5 @@
-//! How far a guest has resynced a stale copy.
+//! The progress of the resync of a stale copy of a mirror, as the cluster records it. Any host can then show the
+//! percentage and the remaining time.
 
 use serde::{Deserialize, Serialize};
 
@@ -29,14 +30,19 @@ impl Resync {
     #[must_use]
     pub fn after(former: Option<Self>, percent: Option<u8>, now: u64) -> Self {
         let step = percent.map(|percent| percent / STEP * STEP);
+        // In these comparisons, an unknown percentage is less than any number.
         match former {
+            // A slow resync: note its exact progress, and measure the speed from the last note.
             Some(Self { percent: Some(from), noted, .. })
                 if Some(from) < percent && now.saturating_sub(noted) > SLOW_STEP_SECONDS =>
             {
                 Self { percent, noted: now, began: noted, from }
             }
+            // The resync has reached the next step.
             Some(former) if former.percent < step => Self { percent: step, noted: now, ..former },
+            // It is still within the same step.
             Some(former) if former.percent <= percent => former,
+            // It has just begun, or has begun again.
             _ => Self { percent: step, noted: now, began: now, from: step.unwrap_or(0) },
         }
     }
@@ -44,9 +50,11 @@ impl Resync {
     /// Estimates the remaining seconds from the speed so far. `None`: the speed is unknown, or the resync is done.
     #[must_use]
     pub fn left(&self) -> Option<u64> {
-        let done = self.percent?.checked_sub(self.from)?;
-        let rest = 100u8.checked_sub(self.percent?)?;
-        let left = self.noted.checked_sub(self.began)?.checked_mul(rest.into())?.checked_div(done.into())?;
+        let percent = self.percent?;
+        let done = percent.checked_sub(self.from)?;
+        let rest = 100u8.checked_sub(percent)?;
+        let seconds_so_far = self.noted.checked_sub(self.began)?;
+        let left = seconds_so_far.checked_mul(rest.into())?.checked_div(done.into())?;
         (left > 0).then_some(left)
     }
 

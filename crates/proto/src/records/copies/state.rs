@@ -1,8 +1,10 @@
-//! The state of a copy, and how a record stores it.
+//! The state of one copy of a mirrored disk (in sync, stale, ...), and its conversion to and from the stored JSON.
 //!
-//! A record has the state twice: as several flags with the sentence in `why`, and for some states in the field `state`.
-//! Stored records may lack that field, or have one that is out of date. So it counts only while the copy is not `current`,
-//! and while the field has the copy's `since`. The field also has the facts that must not outlast a change of the copy.
+//! Programs use the enum [`State`]. The stored format, which hosts of other versions also read and write, has the state
+//! twice: as several flags with the sentence in `why`, and for some states in the field `state`. A stored record may
+//! lack that field, or have one that is out of date. So the field counts only while the flag `current` (in sync) is
+//! false, and while the field repeats the copy's time of change, `since`. The field also has the flags that must be
+//! forgotten when the copy's state changes.
 
 use std::collections::BTreeSet;
 
@@ -98,7 +100,8 @@ impl State {
 }
 
 impl Copy {
-    /// Whether the copy is slow, and it is time to try it again. A clock that was set back ends the rest too.
+    /// Whether the copy was taken out for being slow, and it is time to try it again. That is also so if the clock was
+    /// set back to before it was taken out.
     #[must_use]
     pub fn has_rested(&self, now: u64) -> bool {
         matches!(self.state, State::Slow { until } if !(self.since..until).contains(&now))
@@ -149,14 +152,14 @@ pub(super) struct Stored {
     #[serde(default)]
     why: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    state: Option<Named>,
+    state: Option<StateField>,
     #[serde(flatten)]
     other: Map<String, Value>,
 }
 
 /// The field `state`.
 #[derive(Serialize, Deserialize)]
-struct Named {
+struct StateField {
     name: String,
     /// The copy's `since` when the field was written.
     since: u64,
@@ -169,19 +172,20 @@ struct Named {
 }
 
 impl Stored {
-    fn named(&self) -> Option<&Named> {
-        self.state.as_ref().filter(|named| named.since == self.since)
+    /// The field `state`, if there is one and it is up to date.
+    fn field(&self) -> Option<&StateField> {
+        self.state.as_ref().filter(|field| field.since == self.since)
     }
 
     fn state(&self) -> State {
-        let named = self.named();
-        match (named.map(|named| named.name.as_str()), self.why.as_str()) {
+        let field = self.field();
+        match (field.map(|field| field.name.as_str()), self.why.as_str()) {
             _ if self.current && self.blank => State::Blank,
             _ if self.current => State::InSync,
             _ if self.replaced => State::Replaced,
             _ if self.resync => State::Settling { was_in_sync: self.was_whole },
             (Some("incomplete"), _) | (_, REBUILDING | REPLACED) => State::Incomplete,
-            (Some("slow"), _) => State::Slow { until: named.map_or(0, |named| named.until) },
+            (Some("slow"), _) => State::Slow { until: field.map_or(0, |field| field.until) },
             (Some("dropped"), _) | (_, DROPPED) => State::Dropped,
             _ => State::Stale,
         }
@@ -192,8 +196,8 @@ impl From<Stored> for Copy {
     fn from(stored: Stored) -> Self {
         Self {
             state: stored.state(),
-            lost_cache: stored.named().is_some_and(|named| named.lost_cache),
-            was_complete: stored.named().is_some_and(|named| named.was_complete),
+            lost_cache: stored.field().is_some_and(|field| field.lost_cache),
+            was_complete: stored.field().is_some_and(|field| field.was_complete),
             volume: stored.volume,
             id: stored.id,
             array: stored.array,
@@ -227,7 +231,7 @@ impl From<Copy> for Stored {
             was_whole: copy.state == State::Settling { was_in_sync: true },
             replaced: copy.state == State::Replaced,
             blank: copy.state == State::Blank,
-            state: name.map(|name| Named { name: name.into(), since, until, lost_cache, was_complete }),
+            state: name.map(|name| StateField { name: name.into(), since, until, lost_cache, was_complete }),
             volume: copy.volume,
             id: copy.id,
             array: copy.array,

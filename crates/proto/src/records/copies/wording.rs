@@ -1,7 +1,9 @@
-//! The reasons that a record gives for a copy's state, and the two sets of words in which we tell of copies.
+//! The stored reasons for the state of a mirror's copy, and their translation for people.
 //!
-//! Scripts parse `current`, `old` and `filled` in what we print and store, so those words stay there. A person reads
-//! "in sync", "stale" and "resynced".
+//! Scripts parse the words `current`, `old` and `filled` in what we print and store, so those must not change. Messages
+//! for people say "in sync", "stale" and "resynced" instead.
+//!
+//! A **half** is a copy that the guest mirrors itself, with md.
 
 /// Who reads a text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +26,7 @@ pub const WRITTEN_APART: &str = "md did not write it together with the current c
 pub const STARTED_FROM_STALE: &str = "started from an old copy: ";
 
 impl Wording {
-    /// Tells a reason that a record has. Most read the same to everybody, and so do those of later versions.
+    /// Words a stored reason for this reader. Most reasons need no translation, and unknown ones stay as they are.
     #[must_use]
     pub fn reason(self, stored: &str) -> String {
         if self == Self::Scripts {
@@ -36,7 +38,7 @@ impl Wording {
             LET_GO_EARLY => "it was let go before its resync had ended".to_owned(),
             WRITTEN_APART => "md did not write it together with the copy in sync".to_owned(),
             _ => match stored.strip_prefix(STARTED_FROM_STALE) {
-                Some(excuse) => format!("started from a stale copy: {excuse}"),
+                Some(explanation) => format!("started from a stale copy: {explanation}"),
                 None => stored.to_owned(),
             },
         }

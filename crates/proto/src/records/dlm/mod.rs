@@ -1,4 +1,6 @@
-//! The key `dlm/spaces/NAME/NODEID`, which a host has as long as it is in the lockspace NAME.
+//! The key `dlm/spaces/NAME/NODEID`, which a host has as long as it is in the lockspace NAME. A lockspace has the locks
+//! of one cluster file system, such as GFS2, in the kernel's distributed lock manager (DLM). cluster-dlm writes the
+//! keys.
 //!
 //! The key is owned by the host's boot. So the cluster fences the host when it is lost, and deletes the key only when
 //! the host has left the lockspace or is certainly off. The keys of a lockspace therefore list its members.
@@ -79,17 +81,23 @@ pub type Spaces = BTreeMap<String, Space>;
 pub fn read(entries: &[KeyEntry]) -> Result<Spaces, String> {
     let mut spaces = Spaces::new();
     for entry in entries {
-        let record: Option<Record> = serde_json::from_str(&entry.value).ok();
-        let is_its_key = |(space, record): &(&str, Record)| keys::dlm_space(space, record.member.node) == entry.key;
-        let Some((space, record)) = space_of(&entry.key).zip(record).filter(is_its_key) else {
+        let Some((space, record)) = parse_entry(entry) else {
             return Err(format!(
                 "{}: this key is not a valid record of cluster-dlm: delete it, see cluster-ctl(5)",
                 entry.key
             ));
         };
-        spaces.entry(space.to_owned()).or_default().0.insert(record.member.node, record);
+        let Space(records) = spaces.entry(space.to_owned()).or_default();
+        records.insert(record.member.node, record);
     }
     Ok(spaces)
+}
+
+/// The name of a key's lockspace, and its record. `None`: the value is no record, or belongs under another key.
+fn parse_entry(entry: &KeyEntry) -> Option<(&str, Record)> {
+    let space = space_of(&entry.key)?;
+    let record: Record = serde_json::from_str(&entry.value).ok()?;
+    if keys::dlm_space(space, record.member.node) == entry.key { Some((space, record)) } else { None }
 }
 
 #[cfg(test)]

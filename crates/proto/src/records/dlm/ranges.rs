@@ -1,9 +1,11 @@
-//! The value of `dlm/files/LOCKSPACE/INODE`: the locked ranges of one file, with the rules of fcntl(2).
+//! The value of `dlm/files/LOCKSPACE/INODE`: the fcntl(2) locks on one file of a cluster file system. The kernel leaves
+//! these locks to a daemon, so cluster-dlm keeps them in a key, and applies POSIX's rules with the functions here.
 
 use serde::{Deserialize, Serialize};
 
 use crate::records::dlm::Member;
 
+/// One lock on a range of bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Range {
     /// The holder. The lock is valid only while the holder is a member of the lockspace.
@@ -25,17 +27,21 @@ impl Range {
     fn overlaps(&self, other: &Self) -> bool {
         self.start <= other.end && other.start <= self.end
     }
+
+    fn conflicts_with(&self, other: &Self) -> bool {
+        let are_both_shared = !self.exclusive && !other.exclusive;
+        self.overlaps(other) && !self.has_owner_of(other) && !are_both_shared
+    }
 }
 
+/// All locks on one file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ranges(pub Vec<Range>);
 
 impl Ranges {
     /// A lock of another owner that conflicts with `wanted`.
     pub fn obstacle(&self, wanted: &Range) -> Option<&Range> {
-        self.0
-            .iter()
-            .find(|held| !held.has_owner_of(wanted) && held.overlaps(wanted) && (held.exclusive || wanted.exclusive))
+        self.0.iter().find(|held| held.conflicts_with(wanted))
     }
 
     /// Replaces the owner's locks within the range by `wanted`. Adjacent locks of the same kind are merged.

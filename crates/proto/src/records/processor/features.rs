@@ -1,4 +1,5 @@
-//! A set of CPU features.
+//! A set of x86 CPU features, such as `avx2`. A guest can migrate only to a host that has all features which the guest
+//! has booted with, so hosts exchange and compare these sets.
 
 use std::fmt;
 
@@ -15,11 +16,13 @@ pub struct Features(Vec<u32>);
 impl Features {
     /// The features of a CPU whose registers have these values.
     pub fn read(value: impl Fn(Register) -> u32) -> Self {
-        let word = |(word, (register, _)): (usize, &(Register, &str))| {
+        let mut words = Vec::new();
+        for (word, (register, _)) in WORDS.iter().enumerate() {
             let is_feature = |bit: &u32| name(word, *bit).is_none_or(|name| !NO_FEATURES.contains(&name));
-            value(*register) & (0..32).filter(is_feature).fold(0, |mask, bit| mask | 1 << bit)
-        };
-        Self(WORDS.iter().enumerate().map(word).collect())
+            let mask: u32 = (0..32).filter(is_feature).fold(0, |mask, bit| mask | 1 << bit);
+            words.push(value(*register) & mask);
+        }
+        Self(words)
     }
 
     #[must_use]
@@ -27,16 +30,19 @@ impl Features {
         self.0.iter().all(|word| *word == 0)
     }
 
+    /// The features of this set that `other` lacks.
     #[must_use]
     pub fn without(&self, other: &Self) -> Self {
         Self(self.0.iter().zip(&other.0).map(|(own, other)| own & !other).collect())
     }
 
+    /// The features that both sets have.
     #[must_use]
     pub fn within(&self, other: &Self) -> Self {
         Self(self.0.iter().zip(&other.0).map(|(own, other)| own & other).collect())
     }
 
+    /// Adds the features of `other`.
     pub fn add(&mut self, other: &Self) {
         self.0.resize(self.0.len().max(other.0.len()), 0);
         for (own, other) in self.0.iter_mut().zip(&other.0) {
@@ -58,6 +64,7 @@ impl Features {
         self.bits().map(label).collect()
     }
 
+    /// The position of each feature: the index of its word, and its bit in that word.
     fn bits(&self) -> impl Iterator<Item = (usize, u32)> {
         let words = self.0.iter().enumerate();
         words.flat_map(|(word, value)| (0..32).filter(move |bit| value >> bit & 1 == 1).map(move |bit| (word, bit)))

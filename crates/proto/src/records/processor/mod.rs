@@ -1,4 +1,6 @@
-//! Describes the CPUs of hosts and guests, for a host's report, a migration and a saved domain.
+//! Describes the CPUs of hosts and guests, and decides whether a running guest can continue on another host. A guest
+//! would crash on a CPU that lacks a feature which it uses. Hosts' reports, migrations and saved domains have these
+//! types.
 
 mod features;
 mod names;
@@ -22,6 +24,7 @@ pub struct HostCpu {
     pub pv: Option<Offer>,
 }
 
+/// The features that a host offers to one type of guest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     /// The features that a guest boots with, unless its domain file has a `cpuid` setting.
@@ -34,6 +37,7 @@ pub struct Offer {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuestCpu {
     pub vendor: String,
+    /// The guest is paravirtualized, and not of the type pvh or hvm.
     pub pv: bool,
     pub features: Features,
 }
@@ -68,7 +72,8 @@ impl HostCpu {
     /// guest another vendor or extra features. Both are ignored, so that an identical host never refuses the guest.
     #[must_use]
     pub fn guest(&self, pv: bool, seen: &Features) -> Option<GuestCpu> {
-        Some(GuestCpu { vendor: self.vendor.clone(), pv, features: seen.within(&self.offer(pv)?.max) })
+        let offer = self.offer(pv)?;
+        Some(GuestCpu { vendor: self.vendor.clone(), pv, features: seen.within(&offer.max) })
     }
 
     /// Why the guest cannot migrate to this host. `None`: it can, or xl refuses this type of guest here anyway.
@@ -77,8 +82,9 @@ impl HostCpu {
         if self.vendor != guest.vendor {
             return Some(Mismatch::Vendor { host: self.vendor.clone(), guest: guest.vendor.clone() });
         }
-        let lacking = guest.features.without(&self.offer(guest.pv)?.max);
-        (!lacking.is_empty()).then_some(Mismatch::Lacks(lacking))
+        let offer = self.offer(guest.pv)?;
+        let lacking = guest.features.without(&offer.max);
+        if lacking.is_empty() { None } else { Some(Mismatch::Lacks(lacking)) }
     }
 }
 

@@ -63,6 +63,7 @@ pub const NO_FEATURES: [&str; 10] =
 
 /// xl's name for a bit of a word.
 pub fn name(word: usize, bit: u32) -> Option<&'static str> {
-    let mut named = WORDS.get(word)?.1.split(' ').filter_map(|entry| entry.split_once(':'));
+    let (_, features) = WORDS.get(word)?;
+    let mut named = features.split(' ').filter_map(|entry| entry.split_once(':'));
     named.find(|(at, _)| at.parse() == Ok(bit)).map(|(_, name)| name)
 }
