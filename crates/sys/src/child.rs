@@ -24,7 +24,7 @@ const TAIL: usize = 4 << 10;
 const MAX_LINE: usize = 200;
 /// How many bytes of each stream are read after the process has ended. It is limited, because a process
 /// that the program started may go on writing.
-const REST: usize = 1 << 20;
+const MAX_BYTES_AFTER_EXIT: usize = 1 << 20;
 /// How long to wait for a killed process. If it has not exited by then, a background thread reaps it, so that the
 /// caller does not block.
 const REAP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,7 +43,9 @@ type Input = (ChildStdin, Vec<u8>);
 pub fn output(command: &mut Command, most: usize, limit: Duration) -> io::Result<Option<(ExitStatus, Vec<u8>)>> {
     let mut running = Running::start(command.stdin(Stdio::null()).stdout(Stdio::piped()), Vec::new(), most)?;
     let status = running.wait(Instant::now() + limit)?;
-    Ok(status.map(|status| (status, running.into_output().0)))
+    let Some(status) = status else { return Ok(None) };
+    let (output, _is_truncated) = running.into_output();
+    Ok(Some((status, output)))
 }
 
 /// A running program. Dropping this value kills the program.
@@ -51,8 +53,11 @@ pub fn output(command: &mut Command, most: usize, limit: Duration) -> io::Result
 pub struct Running {
     /// `None` after the process was reaped.
     group: Option<Group>,
+    /// The value of [`MARK`] for this program.
     mark: String,
+    /// `None` once all input is written, or if standard input is not a pipe.
     input: Option<Input>,
+    /// Standard output and standard error.
     streams: [Stream; 2],
     /// What the program leaves in the background goes on if the program ends in time.
     pub may_leave_children: bool,
@@ -101,7 +106,7 @@ impl Running {
             let is_late = Instant::now() >= until;
             if self.poll(until)? {
                 for stream in &mut self.streams {
-                    stream.read(REST);
+                    stream.read(MAX_BYTES_AFTER_EXIT);
                 }
                 return self.reap().map(Some);
             }
@@ -159,7 +164,7 @@ impl Running {
             thread::spawn(move || group.leader.wait());
         }
         for stream in &mut self.streams {
-            stream.read(REST);
+            stream.read(MAX_BYTES_AFTER_EXIT);
         }
     }
 

@@ -20,12 +20,14 @@ pub use usage::{Fill, Usage};
 /// The path of the control node.
 pub const CONTROL: &str = "/dev/mapper/control";
 
+// The length of the header, and the places of the device's name and uuid in it.
 const HEADER: usize = 312;
 const NAME: std::ops::Range<usize> = 48..176;
 const UUID: std::ops::Range<usize> = 176..305;
 /// The largest reply that is accepted.
 const MAX_BUFFER: usize = 64 << 20;
 
+// The bits of the header's flags, `DM_*_FLAG` in the kernel.
 const READONLY: u32 = 1;
 const SUSPEND: u32 = 1 << 1;
 const STATUS_TABLE: u32 = 1 << 4;
@@ -40,6 +42,7 @@ const UEVENT_GENERATED: u32 = 1 << 13;
 /// A flag for the list command: include the uuids in the reply.
 const UUIDS: u32 = 1 << 14;
 
+/// The numbers of the ioctls.
 #[derive(Clone, Copy)]
 enum Command {
     Version = 0,
@@ -98,7 +101,8 @@ pub struct Listed {
     pub name: String,
     /// The device's uuid. `None` with kernels before 5.13, which do not return it.
     pub uuid: Option<String>,
-    /// How many events its targets have reported, such as a failed path or the end of a resync. A new table is none.
+    /// How many events its targets have reported, such as a failed path or the end of a resync. Loading a new table
+    /// does not count.
     pub events: u32,
 }
 
@@ -192,6 +196,7 @@ impl Control {
 
     fn call(&self, command: Command, by: Option<By<'_>>, setup: &Setup<'_>) -> io::Result<Reply> {
         let mut header = vec![0; HEADER];
+        // The fields are: the interface's major version, where the data starts, and those of `setup`.
         header[..4].copy_from_slice(&4u32.to_ne_bytes());
         header[16..20].copy_from_slice(&u32::try_from(HEADER).map_err(io::Error::other)?.to_ne_bytes());
         header[20..24].copy_from_slice(&setup.target_count.to_ne_bytes());
@@ -249,7 +254,9 @@ impl Control {
     /// The ioctl failed, or its answer is malformed.
     pub fn list(&self) -> io::Result<Vec<Listed>> {
         let reply = self.call(Command::List, None, &Setup { flags: UUIDS, ..Setup::default() })?;
-        let tells_uuids = (reply.u32(0)?, reply.u32(4)?) >= (4, 45);
+        let major_version = reply.u32(0)?;
+        let minor_version = reply.u32(4)?;
+        let tells_uuids = major_version > 4 || (major_version == 4 && minor_version >= 45);
         let mut at = reply.data_start()?;
         let mut list = Vec::new();
         loop {
@@ -352,9 +359,12 @@ impl Control {
         self.announced(Command::Rename, By::Name(old), &setup)
     }
 
+    /// Makes a call that may send an event to udev. Returns the device's state, and whether an event was sent.
     fn announced(&self, command: Command, by: By<'_>, setup: &Setup<'_>) -> io::Result<(Info, bool)> {
         let reply = self.call(command, Some(by), setup)?;
-        Ok((reply.info()?, reply.flags()? & UEVENT_GENERATED != 0))
+        let info = reply.info()?;
+        let has_sent_event = reply.flags()? & UEVENT_GENERATED != 0;
+        Ok((info, has_sent_event))
     }
 
     /// Suspends I/O. With `freeze`, a file system on the device is frozen first.

@@ -1,4 +1,5 @@
-//! Passing open descriptors to another process over a Unix socket, and keeping them from a thread.
+//! Passes open file descriptors to another process over a Unix socket. Also lets a thread give up its share in the
+//! process's descriptors.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};

@@ -1,4 +1,5 @@
-//! Files that survive a crash, and files for locks.
+//! Replaces files atomically, so that a crash leaves either the old or the new content. Also opens the files and
+//! directories that programs lock, with permissions that keep other users from locking them.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};

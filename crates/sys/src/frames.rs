@@ -39,7 +39,9 @@ impl Frames {
     pub fn new(count: usize, before: usize, length: usize) -> io::Result<Self> {
         assert!(before <= PAGE && before <= length && count > 0, "{count} frames of {length} bytes, {before} ahead");
         let stride = length.next_multiple_of(PAGE);
-        let bytes = PAGE.checked_add(stride.checked_mul(count).ok_or(io::ErrorKind::OutOfMemory)?);
+        let frame_bytes = stride.checked_mul(count).ok_or(io::ErrorKind::OutOfMemory)?;
+        // One more page has room for the first frame's bytes before its page boundary.
+        let bytes = PAGE.checked_add(frame_bytes);
         let mapped = bytes.and_then(NonZeroUsize::new).ok_or(io::ErrorKind::OutOfMemory)?;
         let access = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
         let flags = MapFlags::MAP_PRIVATE;
@@ -97,6 +99,7 @@ impl Frames {
         (address.as_ptr(), part.len())
     }
 
+    /// Marks a frame as in use by the kernel. Any access to it panics until [`take_back`](Self::take_back).
     pub(crate) fn lend(&mut self, frame: usize) {
         self.lent[frame] = true;
     }

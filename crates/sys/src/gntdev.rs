@@ -1,4 +1,5 @@
-//! Reads a page that a Xen guest has granted to this domain (kernel `uapi/xen/gntdev.h`).
+//! Reads a page that a Xen guest has granted (shared with) this domain (kernel `uapi/xen/gntdev.h`). Our programs look
+//! at the request rings of a guest's disks in this way.
 
 use std::fs::File;
 use std::io;

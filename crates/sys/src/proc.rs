@@ -57,6 +57,7 @@ impl Process {
         Some(Self {
             pid,
             name: name.to_owned(),
+            // `fields` begins with field 3 of proc_pid_stat(5), the state.
             parent: fields.get(1)?.parse().ok()?,
             terminal: fields.get(4)?.parse().ok()?,
             start: fields.get(19)?.parse().ok()?,
@@ -94,10 +95,10 @@ fn has_no_environment(pid: i32) -> bool {
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
     // proc_pid_stat(5) numbers the fields from 1, and `fields` begins with field 3, after the command's name.
     let field = |number: usize| fields.get(number - 3).and_then(|field| field.trim().parse::<u64>().ok()).unwrap_or(0);
-    let memory = field(23);
-    let begin = field(50);
-    let end = field(51);
-    memory == 0 || (end != 0 && begin == end)
+    let virtual_size = field(23);
+    let environment_start = field(50);
+    let environment_end = field(51);
+    virtual_size == 0 || (environment_end != 0 && environment_start == environment_end)
 }
 
 /// Blocks `signals` in this thread and in every thread that it starts later. Returns a descriptor that is readable when

@@ -1,4 +1,5 @@
-//! The kernel's state of a TCP connection.
+//! Detects TCP connections whose other host is dead or unreachable, with the kernel's keepalive and its count of
+//! retransmissions.
 
 use std::io;
 use std::mem::{size_of, zeroed};
@@ -7,7 +8,7 @@ use std::os::fd::AsRawFd;
 
 use nix::sys::socket::{setsockopt, sockopt};
 
-/// The kernel then closes the connection if the other host acknowledges nothing for `seconds`, or has rebooted.
+/// Makes the kernel close the connection if the other host acknowledges nothing for `seconds`, or has rebooted.
 /// Otherwise a read could wait for ever, because a host that resets closes nothing.
 ///
 /// # Errors

@@ -1,4 +1,5 @@
-//! Whether this host has mounted a disk or swaps to it. Other hosts must not write to such a disk.
+//! Finds out whether this host has mounted a disk or swaps to it. Such a disk must not be exported, because the writes
+//! of other hosts would corrupt it.
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
@@ -6,8 +7,8 @@ use std::{fs, io};
 
 use nix::sys::stat::{major, makedev, minor};
 
-/// Describes the use of the device or a partition, if it is mounted or in use as swap. With `reader`, a file system
-/// that is mounted read-only does not count.
+/// Describes how the device with this number, or a partition of it, is mounted or used as swap. `None`: it is not.
+/// `reader` says that the caller will only read. Then a file system that is mounted read-only does not count.
 ///
 /// # Errors
 /// The list of mounts cannot be read.
@@ -56,8 +57,11 @@ fn used(number: u64, reader: bool) -> io::Result<Option<String>> {
         let source = fields.iter().position(|field| *field == "-").and_then(|at| fields.get(at + 2));
         // Use the superblock options in the last field: a file system may be read-only here and writable elsewhere.
         let is_harmless = reader && fields.last().is_some_and(|options| options.split(',').next() == Some("ro"));
-        if !is_harmless && (fields.get(2) == Some(&wanted.as_str()) || source.is_some_and(|path| is_this_device(path)))
-        {
+        if is_harmless {
+            continue;
+        }
+        let has_same_number = fields.get(2) == Some(&wanted.as_str());
+        if has_same_number || source.is_some_and(|path| is_this_device(path)) {
             return Ok(Some(format!("mounted on {}", fields.get(4).unwrap_or(&"?"))));
         }
     }

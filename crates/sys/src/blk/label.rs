@@ -1,4 +1,5 @@
-//! What is printed on a disk, so that a person can find it.
+//! Reads a disk's model and serial number from sysfs. They are printed on the disk, so messages give them to the person
+//! who has to find and replace it.
 
 use std::fs;
 use std::path::Path;
@@ -17,10 +18,15 @@ pub fn model_and_serial(device: &Path) -> Option<String> {
         return model_and_serial(&only.path());
     }
     let read = |file: &str, skipped: usize| read_printable(&device.join(file), skipped);
-    // NVMe, virtio, and the page of SCSI and SATA disks with its header.
+    // The serial number is in one of three files: for NVMe, for virtio, and for SCSI and SATA after a header of 4
+    // bytes.
     let serial = read("device/serial", 0).or_else(|| read("serial", 0)).or_else(|| read("device/vpd_pg80", 4));
-    let parts = [read("device/model", 0), serial.map(|serial| format!("serial {serial}"))];
-    parts.into_iter().flatten().reduce(|model, serial| format!("{model}, {serial}"))
+    let model = read("device/model", 0);
+    match (model, serial) {
+        (Some(model), Some(serial)) => Some(format!("{model}, serial {serial}")),
+        (None, Some(serial)) => Some(format!("serial {serial}")),
+        (model, None) => model,
+    }
 }
 
 /// The printable text of a file after its first `skipped` bytes. `None`: there is none.

@@ -1,4 +1,5 @@
-//! A block device whose requests go to a socket of this process (Linux, `drivers/block/nbd.c`).
+//! Attaches a socket to one of the kernel's NBD devices (Linux, `drivers/block/nbd.c`). The device's requests then go
+//! to that socket. xen-standby gets a guest's disk writes in this way.
 
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
@@ -12,6 +13,8 @@ const FLAGS: u64 = 1 | 1 << 2 | 1 << 5;
 /// How often a new device is checked until it runs.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
+/// The ioctls of `linux/nbd.h`: `NBD_SET_SOCK`, `NBD_SET_BLKSIZE`, `NBD_SET_SIZE`, `NBD_DO_IT`, `NBD_CLEAR_SOCK` and
+/// `NBD_SET_FLAGS`.
 #[derive(Clone, Copy)]
 enum Command {
     Socket = 0xab00,
@@ -38,10 +41,11 @@ pub fn attach(socket: &UnixStream, size: u64, block: u32) -> io::Result<String> 
         let folder = format!("/sys/block/nbd{number}");
         let path = format!("/dev/nbd{number}");
         let Ok(mut holders) = fs::read_dir(format!("{folder}/holders")) else { break };
-        if holders.next().is_some() || Path::new(&folder).join("pid").exists() {
+        let is_in_use = holders.next().is_some() || Path::new(&folder).join("pid").exists();
+        if is_in_use {
             continue;
         }
-        // udev would read a device again that was open for writing.
+        // Open it read-only, because udev scans a device again when a writer closes it.
         let device = File::open(&path)?;
         match ioctl(&device, Command::Socket, socket.as_raw_fd().cast_unsigned().into()) {
             Err(error) if error.raw_os_error() == Some(libc::EBUSY) => continue,

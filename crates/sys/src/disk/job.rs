@@ -1,4 +1,5 @@
-//! A disk job, and the parts of frames that it reads or writes.
+//! Describes a job for the disk engine: a read, a write, a flush or a discard. The data of a read or write is in parts
+//! of frame buffers ([`Frames`]), so that it goes between the network and the disk without a copy.
 
 use std::ops::Range;
 

@@ -1,4 +1,6 @@
-//! Disk I/O in the background, into and out of [`Frames`]. The caller starts jobs and collects the results.
+//! The disk **engine** of aoe-vblade: asynchronous disk I/O into and out of the buffers of network frames ([`Frames`]).
+//! The caller starts jobs and collects the results. It gives each job a **token**, a number that comes back with the
+//! result.
 //!
 //! The engine uses one io_uring, or a pool of threads if the kernel refuses io_uring. A job owns its frames while it is
 //! in flight. Jobs are never cancelled: dropping the engine waits until all jobs have completed.
@@ -50,7 +52,7 @@ impl fmt::Display for Kind {
 
 /// A job, converted to the arguments of its system call.
 #[derive(Debug, Clone, Copy)]
-struct Order {
+struct Submission {
     file: RawFd,
     token: u32,
     call: Call,
@@ -66,7 +68,7 @@ enum Call {
 
 /// The frames that a job owns while it is under way.
 #[derive(Debug, Clone, Copy)]
-struct Lent {
+struct LentFrames {
     frames: [u16; PARTS],
     count: usize,
 }
@@ -85,8 +87,8 @@ pub struct Engine {
     backend: Backend,
     frames: Frames,
     /// The frames of each job, by its token.
-    under_way: Box<[Option<Lent>]>,
-    flying: usize,
+    under_way: Box<[Option<LentFrames>]>,
+    in_flight: usize,
 }
 
 impl Engine {
@@ -99,7 +101,7 @@ impl Engine {
             Kind::Ring => Backend::Ring(Ring::new(&frames, tokens)?),
             Kind::Threads => Backend::Pool(Pool::new(tokens)?),
         };
-        Ok(Self { backend, frames, under_way: vec![None; tokens].into(), flying: 0 })
+        Ok(Self { backend, frames, under_way: vec![None; tokens].into(), in_flight: 0 })
     }
 
     /// Whether this engine uses io_uring or threads.
@@ -128,7 +130,7 @@ impl Engine {
     /// # Panics
     /// A job is under way.
     pub fn renew(&mut self, frames: Frames) {
-        assert_eq!(self.flying, 0, "jobs are under way");
+        assert_eq!(self.in_flight, 0, "jobs are under way");
         if let Backend::Ring(ring) = &mut self.backend {
             ring.register(&frames);
         }
@@ -148,8 +150,8 @@ impl Engine {
 
     /// The number of jobs under way.
     #[must_use]
-    pub fn flying(&self) -> usize {
-        self.flying
+    pub fn in_flight(&self) -> usize {
+        self.in_flight
     }
 
     /// Starts a job. [`finished`](Self::finished) returns its result with the token.
@@ -170,20 +172,20 @@ impl Engine {
             Job::Sync { data } => Call::Sync { data: *data },
             Job::Discard { offset, length } => Call::Discard { offset: *offset, length: *length },
         };
-        let order = Order { file: file.as_raw_fd(), token, call };
+        let submission = Submission { file: file.as_raw_fd(), token, call };
         match &mut self.backend {
-            Backend::Ring(ring) => ring.start(&order)?,
-            Backend::Pool(pool) => pool.start(order)?,
+            Backend::Ring(ring) => ring.start(&submission)?,
+            Backend::Pool(pool) => pool.start(submission)?,
         }
 
-        let mut lent = Lent { frames: [0; PARTS], count: job.parts().len() };
+        let mut lent = LentFrames { frames: [0; PARTS], count: job.parts().len() };
         for (part, number) in job.parts().iter().zip(&mut lent.frames) {
             self.frames.lend(part.frame);
             // 16 bits are enough: no engine has more frames than an io_uring has entries.
             *number = u16::try_from(part.frame).expect("a frame's number");
         }
         self.under_way[token as usize] = Some(lent);
-        self.flying += 1;
+        self.in_flight += 1;
         Ok(())
     }
 
@@ -207,12 +209,12 @@ impl Engine {
             Backend::Pool(pool) => pool.finished(done),
         }
         for Done { token, .. } in &done[before..] {
-            if let Some(Lent { frames, count }) = self.under_way[*token as usize].take() {
+            if let Some(LentFrames { frames, count }) = self.under_way[*token as usize].take() {
                 for frame in &frames[..count] {
                     self.frames.take_back((*frame).into());
                 }
             }
-            self.flying -= 1;
+            self.in_flight -= 1;
         }
     }
 
@@ -241,7 +243,7 @@ impl AsFd for Engine {
 impl Drop for Engine {
     fn drop(&mut self) {
         let mut done = Vec::new();
-        while self.flying > 0 {
+        while self.in_flight > 0 {
             done.clear();
             // The kernel may still write to the frames, so they must not be freed before it is done. If waiting
             // fails, the process must end instead.

@@ -1,4 +1,5 @@
-//! Synchronous reads and writes, which do not use the background engine.
+//! Synchronous reads and writes of frame buffers. They are for data in the page cache, where a system call is quicker
+//! than a job for the background engine.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};

@@ -1,4 +1,5 @@
-//! The engine with threads. Each thread makes one blocking system call at a time.
+//! The disk engine's fallback for kernels that refuse io_uring: a pool of threads. Each thread makes one blocking
+//! system call at a time, and an eventfd tells the caller of the results.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -10,18 +11,19 @@ use std::thread::{self, JoinHandle};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
-use super::{Call, Done, Order, signed};
+use super::{Call, Done, Submission, signed};
 
 /// The limit on threads. One disk may use about three quarters of them: 32, the usual queue depth of a disk.
 const MAX_THREADS: usize = 43;
 
 /// A job in the queue of the thread pool.
-struct Work(Order);
+struct Work(Submission);
 
 // SAFETY: the memory that a call uses belongs to frames that the engine keeps lent until the thread
 // has answered, so no other thread touches it in the meantime.
 unsafe impl Send for Work {}
 
+/// The jobs and results that the threads and the caller exchange.
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<Work>,
@@ -30,6 +32,7 @@ struct Queue {
     busy: Vec<RawFd>,
     /// The number of threads that have started.
     running: usize,
+    /// The threads are to exit once no job is left.
     ending: bool,
 }
 
@@ -46,9 +49,10 @@ struct Shared {
 impl Queue {
     /// Takes the next job. The last quarter of the threads is reserved for files that no thread works on, so that a
     /// hung disk cannot block all threads.
-    fn next(&mut self) -> Option<Order> {
-        let scarce = self.busy.len() >= self.running - self.running / 4;
-        let at = self.waiting.iter().position(|Work(order)| !scarce || !self.busy.contains(&order.file))?;
+    fn next(&mut self) -> Option<Submission> {
+        let only_reserve_is_free = self.busy.len() >= self.running - self.running / 4;
+        let may_start = |Work(order): &Work| !only_reserve_is_free || !self.busy.contains(&order.file);
+        let at = self.waiting.iter().position(may_start)?;
         let Work(order) = self.waiting.remove(at)?;
         self.busy.push(order.file);
         Some(order)
@@ -105,7 +109,7 @@ impl Pool {
         Ok(())
     }
 
-    pub fn start(&mut self, order: Order) -> io::Result<()> {
+    pub fn start(&mut self, order: Submission) -> io::Result<()> {
         if self.threads.is_empty() {
             self.launch()?;
         }
@@ -167,7 +171,7 @@ fn work(shared: &Shared) {
     }
 }
 
-fn carry_out(Order { file, call, .. }: Order) -> io::Result<usize> {
+fn carry_out(Submission { file, call, .. }: Submission) -> io::Result<usize> {
     loop {
         let result = match call {
             Call::Read { vectors, offset } => {
@@ -218,7 +222,7 @@ mod tests {
 
     #[test]
     fn a_file_whose_calls_hang_leaves_threads_to_the_others() {
-        let order = |file, token| Work(Order { file, token, call: Call::Sync { data: true } });
+        let order = |file, token| Work(Submission { file, token, call: Call::Sync { data: true } });
         let mut queue = Queue { running: 8, ..Queue::default() };
         queue.waiting.extend((0..9).map(|token| order(1, token)));
         assert_eq!((0..9).filter_map(|_| queue.next()).count(), 6);

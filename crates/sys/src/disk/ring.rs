@@ -1,4 +1,4 @@
-//! The engine with an io_uring.
+//! The disk engine's usual back end: it passes jobs to the kernel through one io_uring, and collects the results there.
 
 use std::fmt;
 use std::io;
@@ -9,7 +9,7 @@ use io_uring::types::{Fd, FsyncFlags};
 use io_uring::{Builder, IoUring, opcode, squeue};
 
 use super::job::{PARTS, Vectors};
-use super::{Call, Done, Order};
+use super::{Call, Done, Submission};
 use crate::frames::Frames;
 
 /// The largest size of the submission queue, in entries. The kernel's limit is 32768.
@@ -49,17 +49,17 @@ impl Ring {
         };
         // The first attempt needs Linux 6.0: completions wait for our next system call instead of interrupting us. The
         // second one needs Linux 5.10: the ring is disabled until its operations are restricted.
-        let best = build(&|builder| {
+        let newest = build(&|builder| {
             builder.setup_r_disabled().setup_coop_taskrun().setup_taskrun_flag().setup_single_issuer();
         });
-        let good = or_older(best, || {
+        let restrictable = or_older(newest, || {
             build(&|builder| {
                 builder.setup_r_disabled();
             })
         });
-        let disabled = good.is_ok();
-        let ring = or_older(good, || build(&|_| {}))?;
-        if disabled {
+        let starts_disabled = restrictable.is_ok();
+        let ring = or_older(restrictable, || build(&|_| {}))?;
+        if starts_disabled {
             restrict(&ring)?;
         }
 
@@ -86,7 +86,7 @@ impl Ring {
         self.registered = registered.is_ok();
     }
 
-    pub fn start(&mut self, order: &Order) -> io::Result<()> {
+    pub fn start(&mut self, order: &Submission) -> io::Result<()> {
         let entry = self.entry(order)?;
         if self.ring.submission().is_full() {
             self.submit()?;
@@ -100,7 +100,7 @@ impl Ring {
         Ok(())
     }
 
-    fn entry(&mut self, Order { file, token, call }: &Order) -> io::Result<squeue::Entry> {
+    fn entry(&mut self, Submission { file, token, call }: &Submission) -> io::Result<squeue::Entry> {
         let file = Fd(*file);
         let bytes = |vector: &libc::iovec| u32::try_from(vector.iov_len).map_err(io::Error::other);
         let entry = match call {

@@ -23,7 +23,7 @@ fn part(frame: usize, range: Range<usize>) -> Part {
 /// Runs until no job is under way.
 fn run(engine: &mut Engine) -> Vec<Done> {
     let mut done = Vec::new();
-    while engine.flying() > 0 {
+    while engine.in_flight() > 0 {
         engine.submit().unwrap();
         engine.wait().unwrap();
         engine.finished(&mut done);
@@ -41,7 +41,7 @@ fn what_is_written_is_read_back() {
         engine.frames_mut().bytes_mut(2)[36..].fill(7);
         let write = Job::Write { parts: &[part(2, 36..36 + 512)], offset: 512, durable: true };
         engine.start(file.as_fd(), &write, 5).unwrap();
-        assert_eq!(engine.flying(), 1);
+        assert_eq!(engine.in_flight(), 1);
         let done = run(&mut engine);
         assert_eq!((done[0].token, *done[0].result.as_ref().unwrap()), (5, 512));
         engine.start(file.as_fd(), &Job::Sync { data: true }, 0).unwrap();

@@ -47,9 +47,10 @@ impl Usage {
         match (status.kind.as_str(), words.as_slice()) {
             ("snapshot" | "snapshot-merge", ["Invalid" | "Overflow"]) => Some(Self::Invalid),
             ("snapshot-merge", ["Merge", "failed"]) => Some(Self::MergeFailed),
-            ("snapshot" | "snapshot-merge", [sectors, index]) => {
+            ("snapshot" | "snapshot-merge", [sectors, metadata]) => {
                 let fill = fill(sectors)?;
-                Some(Self::Snapshot { fill, is_empty: fill.used == index.parse::<u64>().ok()? })
+                let metadata_sectors: u64 = metadata.parse().ok()?;
+                Some(Self::Snapshot { fill, is_empty: fill.used == metadata_sectors })
             }
             ("thin-pool" | "thin", ["Fail" | "Error"]) => Some(Self::Failed),
             ("thin-pool", [transaction, metadata, data, _, mode, ..]) => Some(Self::Pool {

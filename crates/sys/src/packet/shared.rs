@@ -25,10 +25,15 @@ const ALIGNMENT: usize = 16;
 #[derive(Debug)]
 pub struct ReceiveRing {
     memory: NonNull<u8>,
+    /// The size of the whole mapping, in bytes.
     mapped: NonZeroUsize,
+    /// The size of a block, in bytes. A slot never crosses the end of a block.
     block: usize,
+    /// The size of a slot, in bytes.
     slot: usize,
+    /// The number of slots in a block.
     per_block: usize,
+    /// The number of all slots.
     count: usize,
     /// The slot of the next frame.
     next: usize,
@@ -104,7 +109,9 @@ impl ReceiveRing {
     /// Copies the next frame to `into`, and frees its slot. Returns the frame's length on the wire. If that is more
     /// than the length of `into`, the frame was cut. Returns `None` if there is no frame.
     pub fn take(&mut self, into: &mut [u8]) -> Option<usize> {
-        let offset = self.next / self.per_block * self.block + self.next % self.per_block * self.slot;
+        let block_index = self.next / self.per_block;
+        let index_in_block = self.next % self.per_block;
+        let offset = block_index * self.block + index_in_block * self.slot;
         // SAFETY: `next` is below `count`, so that the slot lies in the mapping.
         let slot = unsafe { self.memory.add(offset) };
         // SAFETY: a slot begins with the 32-bit status, aligned as slots are, which the kernel and

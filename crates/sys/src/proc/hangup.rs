@@ -15,7 +15,7 @@ pub struct Terminal {
     /// the terminal is gone.
     shells: [i32; 2],
     /// The process had a controlling terminal when it started.
-    had_one: bool,
+    had_terminal: bool,
     /// The process was started with nohup(1), so it goes on without its terminal.
     ignored: bool,
 }
@@ -26,7 +26,7 @@ pub enum Hangup {
     /// Somebody asks for a reload.
     Reload,
     /// Either a request to reload, or the shell is exiting. If it exits, [`Terminal::is_gone`] soon becomes true.
-    ReloadOrGoodbye,
+    ReloadOrShellExit,
     /// The terminal is gone.
     Gone,
 }
@@ -36,19 +36,19 @@ impl Terminal {
     #[must_use]
     pub fn at_start() -> Self {
         let leader = getsid(None).map_or(0, nix::unistd::Pid::as_raw);
-        Self { shells: [leader, getppid().as_raw()], had_one: has_terminal(), ignored: ignores_hangups() }
+        Self { shells: [leader, getppid().as_raw()], had_terminal: has_terminal(), ignored: ignores_hangups() }
     }
 
     /// Whether the terminal is gone, and the process should end with it.
     #[must_use]
     pub fn is_gone(&self) -> bool {
-        self.had_one && !self.ignored && !has_terminal()
+        self.had_terminal && !self.ignored && !has_terminal()
     }
 
     /// What this SIGHUP means. The kernel itself sends SIGHUP only when a terminal is gone. It first detaches the
     /// terminal from all processes of the session. Then it signals the shell, and the shell signals its jobs.
     #[must_use]
-    pub fn judge(&self, signal: &siginfo) -> Hangup {
+    pub fn classify(&self, signal: &siginfo) -> Hangup {
         let by_kernel = signal.ssi_code == libc::SI_KERNEL;
         // The sender's pid is 0 if it is in another pid namespace. That must not match a 0 in `shells`.
         let by_shell = signal.ssi_pid != 0 && self.shells.map(i32::cast_unsigned).contains(&signal.ssi_pid);
@@ -56,7 +56,7 @@ impl Terminal {
             _ if self.ignored => Hangup::Reload,
             (true, _) => Hangup::Gone,
             (false, true) if self.is_gone() => Hangup::Gone,
-            (false, true) if self.had_one => Hangup::ReloadOrGoodbye,
+            (false, true) if self.had_terminal => Hangup::ReloadOrShellExit,
             _ => Hangup::Reload,
         }
     }
@@ -90,16 +90,16 @@ mod tests {
 
     #[test]
     fn only_a_sighup_of_the_kernel_or_the_shell_means_that_the_terminal_is_gone() {
-        let started = |had_one, ignored| Terminal { shells: [70, 71], had_one, ignored };
+        let started = |had_terminal, ignored| Terminal { shells: [70, 71], had_terminal, ignored };
         let user = libc::SI_USER;
-        assert_eq!(started(true, false).judge(&sent(libc::SI_KERNEL, 0)), Hangup::Gone);
-        assert_eq!(started(true, false).judge(&sent(user, 72)), Hangup::Reload);
-        assert_eq!(started(true, false).judge(&sent(user, 0)), Hangup::Reload);
+        assert_eq!(started(true, false).classify(&sent(libc::SI_KERNEL, 0)), Hangup::Gone);
+        assert_eq!(started(true, false).classify(&sent(user, 72)), Hangup::Reload);
+        assert_eq!(started(true, false).classify(&sent(user, 0)), Hangup::Reload);
         // 71 is init(8) here, the parent of a daemon.
-        assert_eq!(started(false, false).judge(&sent(user, 71)), Hangup::Reload);
-        assert_eq!(started(true, true).judge(&sent(libc::SI_KERNEL, 0)), Hangup::Reload);
+        assert_eq!(started(false, false).classify(&sent(user, 71)), Hangup::Reload);
+        assert_eq!(started(true, true).classify(&sent(libc::SI_KERNEL, 0)), Hangup::Reload);
         // The result depends on whether the test itself has a terminal.
-        let wanted = if has_terminal() { Hangup::ReloadOrGoodbye } else { Hangup::Gone };
-        assert_eq!(started(true, false).judge(&sent(user, 70)), wanted);
+        let wanted = if has_terminal() { Hangup::ReloadOrShellExit } else { Hangup::Gone };
+        assert_eq!(started(true, false).classify(&sent(user, 70)), wanted);
     }
 }

@@ -113,8 +113,10 @@ const UNREGISTER_BUFFERS: u64 = 1;
 /// The allowed ioctls for block devices: BLKGETSIZE64, BLKSSZGET and BLKPBSZGET.
 const DISK_IOCTLS: [u64; 3] = [0x8008_1272, 0x1268, 0x127b];
 
+/// Each allowed system call, with the rules of which its arguments must meet one. Without rules, all are allowed.
 type Rules = Vec<(c_long, Vec<SeccompRule>)>;
 
+/// Installs the filter for all threads. With `more`, the daemon may still open packet sockets.
 pub(super) fn seal(more: bool) -> Result<(), String> {
     let arch = std::env::consts::ARCH.try_into().map_err(|_| "not supported on this CPU architecture".to_owned())?;
     let refused = SeccompAction::Errno(errno(libc::EPERM));

@@ -1,4 +1,5 @@
-//! Restricts access with Landlock: to files, to TCP, and to the signals and abstract sockets of other processes.
+//! The part of the sandbox that uses Landlock. It limits a daemon to the files that its [`Needs`] list, and forbids
+//! TCP, signals to other processes, and their abstract sockets.
 
 use std::path::PathBuf;
 
@@ -10,7 +11,7 @@ use landlock::{
 use super::Needs;
 
 /// The newest Landlock ABI whose access rights are used here. Older kernels enforce only the rights that they know.
-const KNOWN: ABI = ABI::V9;
+const LANDLOCK_ABI: ABI = ABI::V9;
 
 pub(super) fn confine(needs: &Needs) -> Result<(), String> {
     match enforce(needs) {
@@ -25,9 +26,9 @@ fn enforce(needs: &Needs) -> Result<RulesetStatus, RulesetError> {
     let write = read | AccessFs::WriteFile | AccessFs::IoctlDev;
     let keep = read | AccessFs::WriteFile | AccessFs::Truncate | AccessFs::MakeReg | AccessFs::RemoveFile;
     let rules = Ruleset::default()
-        .handle_access(AccessFs::from_all(KNOWN))?
-        .handle_access(AccessNet::from_all(KNOWN))?
-        .scope(Scope::from_all(KNOWN))?
+        .handle_access(AccessFs::from_all(LANDLOCK_ABI))?
+        .handle_access(AccessNet::from_all(LANDLOCK_ABI))?
+        .scope(Scope::from_all(LANDLOCK_ABI))?
         .create()?;
     let rules = allow(rules, &needs.read, read)?;
     let rules = allow(rules, &needs.write, write)?;
@@ -44,7 +45,7 @@ fn allow(
     for path in paths {
         // Skip a path that does not exist, because Landlock needs an open descriptor for each rule.
         let Ok(fd) = PathFd::new(path) else { continue };
-        let access = if path.is_dir() { access } else { access & AccessFs::from_file(KNOWN) };
+        let access = if path.is_dir() { access } else { access & AccessFs::from_file(LANDLOCK_ABI) };
         rules = rules.add_rule(PathBeneath::new(fd, access))?;
     }
     Ok(rules)
