@@ -1,9 +1,10 @@
-//! Reads the clock, and paces long work.
+//! Reads the wall clock, and throttles background work on disks, so that it does not starve the guests.
 
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Without a bound, a disk that has stalled would cost its stall twice.
+/// The longest sleep of [`rest_after`]. Without a limit, a step that waited long for a stalled disk would be followed
+/// by an equally long sleep.
 const MAX_REST_TIME: Duration = Duration::from_secs(1);
 
 /// The present time, in seconds since 1970.

@@ -20,6 +20,7 @@ pub enum Priority {
     Notice = 5,
 }
 
+/// Where log lines go, and what is put before each.
 #[derive(Debug)]
 pub enum Destination {
     Stderr,
@@ -42,6 +43,7 @@ fn is_console_of_init(stderr: &FileStat) -> bool {
 }
 
 impl Destination {
+    /// Chooses the destination from [`LOG`] or, if that is not set, from what stderr is connected to.
     pub fn find() -> Self {
         let wanted = std::env::var(LOG).unwrap_or_default();
         let file = fstat(stderr()).ok();

@@ -48,7 +48,8 @@ pub fn warn(message: Arguments<'_>) {
     at(Priority::Warning, message);
 }
 
-/// Like [`warn`], for what anybody can cause who reaches a port. Only 20 such lines in ten minutes are logged.
+/// Like [`warn`], for a refused network connection. Anybody who reaches a port can cause those, so only 20 such lines
+/// in ten minutes are logged.
 pub fn warn_of_stranger(message: Arguments<'_>) {
     const MAX_LINES: u32 = 20;
     const COUNTING_PERIOD: Duration = Duration::from_secs(600);
@@ -65,6 +66,7 @@ pub fn warn_of_stranger(message: Arguments<'_>) {
     }
 }
 
+/// Like [`log`], with this priority.
 pub fn at(priority: Priority, message: Arguments<'_>) {
     let program = PROGRAM.get().map_or_else(String::new, |program| format!("{program}: "));
     let mut line = program.clone();

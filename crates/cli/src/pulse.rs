@@ -1,4 +1,5 @@
-//! Lets cluster-join see that a daemon's main loop still turns. See "Daemons that hang" in cluster-join(8).
+//! A daemon's heartbeat, called its **pulse**, by which cluster-join sees that the daemon's main loop does not hang.
+//! See "Daemons that hang" in cluster-join(8).
 //!
 //! Each daemon has a file in a folder beside the control socket, which is in memory. It keeps the file open, and
 //! overwrites its one line as the loop turns. That needs no answer, so it works while cluster-join is away.
@@ -42,8 +43,8 @@ impl Beat {
 
     #[must_use]
     pub fn parse(line: &str) -> Option<Self> {
-        let numbers: Vec<u32> =
-            line.strip_suffix('\n')?.split_whitespace().map(str::parse).collect::<Result<_, _>>().ok()?;
+        let words = line.strip_suffix('\n')?.split_whitespace();
+        let numbers: Vec<u32> = words.map(str::parse).collect::<Result<_, _>>().ok()?;
         let [process, thread, descriptor, count] = numbers[..] else { return None };
         Some(Self { process, thread, descriptor, count })
     }
@@ -55,9 +56,11 @@ impl fmt::Display for Beat {
     }
 }
 
-/// A daemon's side. If it is dropped without [`Pulse::end`], the daemon counts as crashed. The default one tells nobody.
+/// Writes a daemon's heartbeat. If it is dropped without [`Pulse::end`], the daemon counts as crashed. The default
+/// value writes nothing.
 #[derive(Debug, Default)]
 pub struct Pulse {
+    /// The open file and its last line. `None`: nothing is written.
     file: Option<(File, Beat)>,
     written_at: Option<Instant>,
 }

@@ -36,7 +36,8 @@ impl Ready {
         let mut pipe = None;
         if let Some(fd) = self.fd {
             let file = File::options().write(true).open(format!("/proc/self/fd/{fd}"));
-            pipe = Some((fd, file.map_err(|error| fd_error(fd, &error))?));
+            let file = file.map_err(|error| fd_error(fd, &error))?;
+            pipe = Some((fd, file));
         }
         let mut socket = None;
         if let Some(path) = std::env::var_os("NOTIFY_SOCKET").map(PathBuf::from)
@@ -54,6 +55,7 @@ impl Ready {
 /// open files can still send it.
 #[derive(Debug)]
 pub struct Announcement {
+    /// The number that `--ready-fd` has given, for messages, and the open pipe.
     pipe: Option<(u32, File)>,
     socket: Option<UnixDatagram>,
 }

@@ -15,7 +15,8 @@ fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&
     let name = name.to_lowercase();
     // The distance counts the letters that have to be added, removed, changed, or swapped with the next one.
     let near = known.into_iter().map(|known| (strsim::osa_distance(&name, known), known));
-    near.filter(|(distance, known)| *distance <= 1 + known.len() / 4).min().map(|(_, known)| known)
+    let (_, nearest) = near.filter(|(distance, known)| *distance <= 1 + known.len() / 4).min()?;
+    Some(nearest)
 }
 
 #[cfg(test)]

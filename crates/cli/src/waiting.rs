@@ -1,4 +1,5 @@
-//! Tells a person what a command waits for.
+//! Tells a person at a terminal what a command waits for, such as a lock, so that a long wait does not look like a
+//! hang.
 
 use std::io::{IsTerminal, stderr};
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -12,6 +13,7 @@ pub fn saying_what_for<T>(what: impl FnOnce() -> String + Send, work: impl FnOnc
     if !stderr().is_terminal() {
         return work();
     }
+    // Nothing is sent. Dropping `working` wakes the thread, which then ends without a message.
     let (working, ended) = channel::<()>();
     thread::scope(|scope| {
         // If the thread cannot be started, the work is done without the message.

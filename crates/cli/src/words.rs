@@ -1,8 +1,9 @@
-//! The words of a line in a table of exports.
+//! Splits a line of a table of exports, such as `/etc/aoe.exports`, into words.
 
 use anyhow::{Context, bail};
 
-/// Everything after a `#` that begins a word is skipped. A word with blanks is written in double quotes.
+/// Splits at blanks. Everything after a `#` that begins a word is skipped. A word with blanks is written in double
+/// quotes.
 ///
 /// # Errors
 /// A quotation mark is out of place.
