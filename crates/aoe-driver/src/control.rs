@@ -1,4 +1,5 @@
-//! The driver's control devices. Each write is one command.
+//! Sends commands to the kernel's aoe driver. The driver has a character device in /dev/etherd for each kind of
+//! command, such as `discover` and `flush`, and each write is one command.
 
 use std::fs::OpenOptions;
 use std::io::Write;

@@ -43,6 +43,7 @@ pub fn devices(sysfs: &Path) -> io::Result<Vec<Device>> {
 
 /// Whether this is the name of an AoE device, such as `etherd!e1.0`. A partition has a `p` in its name.
 fn is_device(file: &str) -> bool {
+    // The name must match the pattern `*e[0-9]*.[0-9]*`.
     let digit = |text: &str| text.starts_with(|c: char| c.is_ascii_digit());
     let numbered = |rest: &str| digit(rest) && rest.match_indices('.').any(|(at, _)| digit(&rest[at + 1..]));
     !file.contains('p') && file.match_indices('e').any(|(at, _)| numbered(&file[at + 1..]))
@@ -66,7 +67,8 @@ pub fn address(name: &str) -> Option<Address> {
     let (shelf, slot) = name.strip_prefix('e')?.split_once('.')?;
     let plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     let address = Address { shelf: Shelf(shelf.parse().ok()?), slot: Slot(slot.parse().ok()?) };
-    (plain(shelf) && plain(slot) && !address.is_wild()).then_some(address)
+    let is_valid = plain(shelf) && plain(slot) && !address.is_wild();
+    is_valid.then_some(address)
 }
 
 /// The present state of a device: `up`, `down` or another one; empty if there is no such device.
@@ -92,7 +94,9 @@ pub fn has_guest(name: &str) -> bool {
 fn read_device_number(file: &Path, radix: u32) -> Option<(u32, u32)> {
     let text = fs::read_to_string(file).ok()?;
     let (major, minor) = text.trim().split_once(':')?;
-    Some((u32::from_str_radix(major, radix).ok()?, u32::from_str_radix(minor, radix).ok()?))
+    let major = u32::from_str_radix(major, radix).ok()?;
+    let minor = u32::from_str_radix(minor, radix).ok()?;
+    Some((major, minor))
 }
 
 /// The paths in a directory. There are none if it cannot be read.
