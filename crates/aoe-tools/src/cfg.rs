@@ -40,7 +40,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_TARGETS: usize = 1 << 16;
 
 #[derive(Debug)]
-struct Wanted {
+struct Options {
     action: Action,
     string: Vec<u8>,
     /// How long to wait for answers. `None`: without a limit.
@@ -56,34 +56,35 @@ struct Wanted {
 /// A number is wrong, the interface does not exist, or the string is too long.
 pub fn run(program: &str, arguments: &[OsString]) -> anyhow::Result<Exit> {
     let grammar = Grammar { letters: "s:c:t:", names: &["json"] };
-    let wanted = match grammar.parse(arguments) {
-        Ok(line) => wanted(program, &line)?,
+    let options = match grammar.parse(arguments) {
+        Ok(line) => parse_options(program, &line)?,
         Err(wrong) => {
             log(format_args!("{wrong}"));
             None
         }
     };
-    let Some(wanted) = wanted else {
+    let Some(options) = options else {
         io::stderr().write_all(USAGE.replacen("aoe-cfg", program, 1).as_bytes())?;
         return Ok(Exit::No);
     };
 
-    let port = Port::open(&wanted.netif)?;
-    let argument = config::query(wanted.action, &wanted.string)?;
+    let port = Port::open(&options.netif)?;
+    let argument = config::query(options.action, &options.string)?;
     let question = Question {
         to: Mac::BROADCAST,
-        address: wanted.address,
+        address: options.address,
         command: Command::Config,
         tag: USER_TAG | std::process::id(),
         argument: &argument,
     };
-    let has_succeeded = query(&port, &question, &wanted)?;
+    let has_succeeded = query(&port, &question, &options)?;
     // `aoecfg` of aoetools always exits with 0, and scripts may depend on that.
     Ok(if program == ORIGINAL || has_succeeded { Exit::Ok } else { Exit::No })
 }
 
-fn wanted(program: &str, line: &getopt::Line) -> anyhow::Result<Option<Wanted>> {
-    let mut wanted = Wanted {
+/// Reads the options and operands. `None`: they are wrong in a way for which only the usage line is printed.
+fn parse_options(program: &str, line: &getopt::Line) -> anyhow::Result<Option<Options>> {
+    let mut options = Options {
         action: Action::Read,
         string: Vec::new(),
         timeout: (program != ORIGINAL).then_some(DEFAULT_TIMEOUT),
@@ -94,15 +95,15 @@ fn wanted(program: &str, line: &getopt::Line) -> anyhow::Result<Option<Wanted>> 
     for option in &line.options {
         match option.name.as_str() {
             "c" => match action(&option.value) {
-                Some(action) => wanted.action = action,
+                Some(action) => options.action = action,
                 None => return Ok(None),
             },
-            "s" => wanted.string = option.value.as_bytes().to_vec(),
+            "s" => options.string = option.value.as_bytes().to_vec(),
             "t" => {
                 let seconds: u32 = getopt::number(&option.value, 0, u32::MAX).context("-t")?;
-                wanted.timeout = (seconds > 0).then(|| Duration::from_secs(seconds.into()));
+                options.timeout = (seconds > 0).then(|| Duration::from_secs(seconds.into()));
             }
-            _ => wanted.json = true,
+            _ => options.json = true,
         }
     }
     let (address, netif) = match line.operands.as_slice() {
@@ -113,17 +114,17 @@ fn wanted(program: &str, line: &getopt::Line) -> anyhow::Result<Option<Wanted>> 
         _ => return Ok(None),
     };
     if let Some((shelf, slot)) = address {
-        wanted.address.shelf = Shelf(getopt::c_number(shelf, u16::MAX).context("shelf")?);
+        options.address.shelf = Shelf(getopt::c_number(shelf, u16::MAX).context("shelf")?);
         let slot = getopt::c_number(slot, u8::MAX.into()).context("slot")?;
-        wanted.address.slot = Slot(u8::try_from(slot).unwrap_or(u8::MAX));
+        options.address.slot = Slot(u8::try_from(slot).unwrap_or(u8::MAX));
     }
     if let Some(netif) = netif {
-        wanted.netif = netif.to_string_lossy().into_owned();
+        options.netif = netif.to_string_lossy().into_owned();
     }
-    if wanted.string.len() > MAX_CONFIG {
-        anyhow::bail!("-s: config string of {} bytes, more than {MAX_CONFIG}", wanted.string.len());
+    if options.string.len() > MAX_CONFIG {
+        anyhow::bail!("-s: config string of {} bytes, more than {MAX_CONFIG}", options.string.len());
     }
-    Ok(Some(wanted))
+    Ok(Some(options))
 }
 
 fn action(name: &OsStr) -> Option<Action> {
@@ -139,8 +140,8 @@ fn action(name: &OsStr) -> Option<Action> {
 
 /// Sends the query until it is answered or the time is over, and prints the answers. Returns whether a target
 /// answered and none refused.
-fn query(port: &Port, question: &Question<'_>, wanted: &Wanted) -> anyhow::Result<bool> {
-    let deadline = wanted.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+fn query(port: &Port, question: &Question<'_>, options: &Options) -> anyhow::Result<bool> {
+    let deadline = options.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     let mut heard = HashSet::new();
     let mut refused = false;
     exchange::ask(port, question, true, deadline, "send config query", |answer| {
@@ -149,7 +150,7 @@ fn query(port: &Port, question: &Question<'_>, wanted: &Wanted) -> anyhow::Resul
         if heard.contains(&from) {
             return Ok(None);
         }
-        let Some(text) = describe(answer, wanted) else { return Ok(None) };
+        let Some(text) = describe(answer, options) else { return Ok(None) };
         if heard.len() < MAX_TARGETS {
             heard.insert(from);
         }
@@ -158,20 +159,20 @@ fn query(port: &Port, question: &Question<'_>, wanted: &Wanted) -> anyhow::Resul
         out.write_all(&text)?;
         out.flush()?;
         // With a wildcard, more targets may answer until the time is over.
-        Ok(if wanted.address.is_wild() { None } else { Some(()) })
+        Ok(if options.address.is_wild() { None } else { Some(()) })
     })?;
     Ok(!heard.is_empty() && !refused)
 }
 
 /// Formats an answer as a line. Returns `None` if it does not answer a config query.
-fn describe(answer: &Answer, wanted: &Wanted) -> Option<Vec<u8>> {
+fn describe(answer: &Answer, options: &Options) -> Option<Vec<u8>> {
     let address = answer.header.address;
     let error = answer.refusal();
     let string = match error {
         Some(_) => &[],
         None => Config::parse(answer.argument()).ok()?.string,
     };
-    if wanted.json {
+    if options.json {
         let text = error.is_none().then(|| String::from_utf8_lossy(string));
         let text = clean_json(&json!(text));
         let why = json!(error.map(exchange::refusal_words));
@@ -183,7 +184,7 @@ fn describe(answer: &Answer, wanted: &Wanted) -> Option<Vec<u8>> {
         return Some(line.into_bytes());
     }
     let mut line = Vec::new();
-    if wanted.address.is_wild() {
+    if options.address.is_wild() {
         line.extend_from_slice(format!("{}.{}\t", address.shelf.0, address.slot.0).as_bytes());
     }
     match error {

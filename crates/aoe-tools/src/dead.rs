@@ -42,15 +42,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A device that was not named, and so must not fail while `aoe_deadsecs` is lowered.
 #[derive(Debug)]
-struct Other {
+struct OtherDevice {
     name: String,
     address: Address,
+    /// When its target last answered a query.
     answered: Option<Instant>,
     /// The device's request counters, and the time since which no request has completed. `None`: the device is idle.
     stuck: Option<(Load, Instant)>,
 }
 
-impl Other {
+impl OtherDevice {
     fn new(name: String, address: Address) -> Self {
         Self { name, address, answered: None, stuck: None }
     }
@@ -84,6 +85,7 @@ impl Other {
     }
 }
 
+/// How a run has ended.
 enum End {
     Done,
     /// The devices were not failed. Contains the reason.
@@ -91,12 +93,16 @@ enum End {
     Interrupted(Signal),
 }
 
+/// One attempt to fail some devices.
 struct Run {
     ports: Vec<Port>,
+    /// The name and the address of each device that is to be failed.
     dead: Vec<(String, Address)>,
-    others: Vec<Other>,
+    others: Vec<OtherDevice>,
     signals: Signals,
+    /// The argument of the config query that checks whether a target answers.
     query: Vec<u8>,
+    /// When the targets were last queried.
     asked: Option<Instant>,
     start: Instant,
 }
@@ -117,11 +123,12 @@ pub fn fail(names: &[String], known: &[Device], timeout: Duration) -> anyhow::Re
 
     let mut dead = Vec::new();
     for name in &names {
-        dead.push(((*name).clone(), address_of(name)?));
+        let address = address_of(name)?;
+        dead.push(((*name).clone(), address));
     }
     let mut others = Vec::new();
     for device in known.iter().filter(|device| !names.contains(&&device.name) && sysfs::is_up(&device.name)) {
-        others.push(Other::new(device.name.clone(), address_of(&device.name)?));
+        others.push(OtherDevice::new(device.name.clone(), address_of(&device.name)?));
     }
     let ports = ports(known)?;
     let query = config::query(Action::Read, b"")?;
@@ -305,8 +312,8 @@ impl Run {
 mod tests {
     use super::*;
 
-    fn other(start: Instant) -> Other {
-        let mut other = Other::new("e1.1".into(), sysfs::address("e1.1").unwrap());
+    fn other(start: Instant) -> OtherDevice {
+        let mut other = OtherDevice::new("e1.1".into(), sysfs::address("e1.1").unwrap());
         other.answered = Some(start);
         other
     }

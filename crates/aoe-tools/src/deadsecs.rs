@@ -1,4 +1,5 @@
-//! Lowers the driver's `aoe_deadsecs` for a moment, and restores it whatever happens.
+//! Lowers the aoe driver's parameter `aoe_deadsecs` for a moment, and restores it whatever happens. It is the time
+//! after which the driver fails a device whose target is silent. `aoe-flush --dead` lowers it to fail a device at once.
 //!
 //! Normally this process restores the value. If this process is killed, a child process restores it. If both are
 //! killed, the next run restores it from a file, called the note. This process and the child hold a lock on the note,
@@ -23,7 +24,7 @@ const LOWERED: i64 = 1;
 const NOTE: &str = "aoe-flush.deadsecs";
 /// The child's script. It waits for the end of its stdin, which comes when this process ends. Then it restores the old
 /// value, unless the note is empty. Its stdout is the note file, only so that the child holds the lock.
-const KEEPER: &str = r#"trap '' HUP INT QUIT TERM PIPE
+const RESTORE_SCRIPT: &str = r#"trap '' HUP INT QUIT TERM PIPE
 cat >/dev/null
 [ ! -s "$3" ] || { printf '%s\n' "$2" >"$1" && : >"$3"; }"#;
 
@@ -39,8 +40,8 @@ pub struct Note {
 pub struct Lowered {
     note: Note,
     old: i64,
-    keeper: Child,
-    is_back: bool,
+    restorer: Child,
+    is_restored: bool,
 }
 
 /// Reads the present value of `aoe_deadsecs`.
@@ -115,27 +116,27 @@ impl Note {
     pub fn lower(mut self) -> anyhow::Result<Lowered> {
         let old = current()?;
         self.write(&format!("{old}\n"))?;
-        let keeper = match self.keeper(old) {
-            Ok(keeper) => keeper,
+        let restorer = match self.start_restorer(old) {
+            Ok(restorer) => restorer,
             Err(error) => {
                 self.write("")?;
                 return Err(error);
             }
         };
-        let lowered = Lowered { note: self, old, keeper, is_back: false };
+        let lowered = Lowered { note: self, old, restorer, is_restored: false };
         // If this fails, dropping `lowered` restores the value.
         set(LOWERED)?;
         Ok(lowered)
     }
 
     /// Starts the child that restores the value if this process is killed.
-    fn keeper(&self, old: i64) -> anyhow::Result<Child> {
+    fn start_restorer(&self, old: i64) -> anyhow::Result<Child> {
         let lock = self.file.try_clone().map_err(|error| anyhow::anyhow!("{}: {error}", self.path.display()))?;
-        let mut keeper = Command::new("sh");
-        keeper.args(["-c", KEEPER, "sh"]).arg(paths::deadsecs()).arg(old.to_string()).arg(&self.path);
+        let mut restorer = Command::new("sh");
+        restorer.args(["-c", RESTORE_SCRIPT, "sh"]).arg(paths::deadsecs()).arg(old.to_string()).arg(&self.path);
         // The child gets its own process group, so that it survives if our whole group is killed.
-        keeper.process_group(0).stdin(Stdio::piped()).stdout(lock);
-        keeper.spawn().map_err(|error| anyhow::anyhow!("sh: {error}"))
+        restorer.process_group(0).stdin(Stdio::piped()).stdout(lock);
+        restorer.spawn().map_err(|error| anyhow::anyhow!("sh: {error}"))
     }
 }
 
@@ -151,17 +152,17 @@ impl Lowered {
     fn try_put_back(&mut self) -> anyhow::Result<()> {
         set(self.old)?;
         self.note.write("")?;
-        self.is_back = true;
+        self.is_restored = true;
         // The child ends when its stdin closes, which releases the lock.
-        drop(self.keeper.stdin.take());
-        let _ = self.keeper.wait();
+        drop(self.restorer.stdin.take());
+        let _ = self.restorer.wait();
         Ok(())
     }
 }
 
 impl Drop for Lowered {
     fn drop(&mut self) {
-        if !self.is_back
+        if !self.is_restored
             && let Err(error) = self.try_put_back()
         {
             log(format_args!("aoe_deadsecs: cannot restore the value {}: {error:#}", self.old));

@@ -31,7 +31,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The options of a search for targets that does not use the kernel's driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Raw {
+pub struct Search {
     /// The interfaces to use.
     pub interfaces: Vec<String>,
     /// The search ends when no new target has answered for this long.
@@ -46,21 +46,21 @@ pub struct Raw {
 ///
 /// # Errors
 /// An argument is wrong.
-pub fn raw(arguments: &[OsString]) -> anyhow::Result<Option<Raw>> {
+pub fn parse_search(arguments: &[OsString]) -> anyhow::Result<Option<Search>> {
     let named = |argument: &OsString| argument == "--interface" || starts_with(argument, "--interface=");
     if !arguments.iter().any(named) {
         return Ok(None);
     }
     let line = (Grammar { letters: "", names: &["interface:", "timeout:", "json"] }).parse(arguments)?;
-    let mut raw = Raw { interfaces: Vec::new(), quiet: DEFAULT_TIMEOUT, json: false, operands: line.operands };
+    let mut search = Search { interfaces: Vec::new(), quiet: DEFAULT_TIMEOUT, json: false, operands: line.operands };
     for option in line.options {
         match option.name.as_str() {
-            "interface" => raw.interfaces.push(option.value.to_string_lossy().into_owned()),
-            "timeout" => raw.quiet = getopt::seconds(&option.value).context("--timeout")?,
-            _ => raw.json = true,
+            "interface" => search.interfaces.push(option.value.to_string_lossy().into_owned()),
+            "timeout" => search.quiet = getopt::seconds(&option.value).context("--timeout")?,
+            _ => search.json = true,
         }
     }
-    Ok(Some(raw))
+    Ok(Some(search))
 }
 
 fn starts_with(argument: &OsStr, beginning: &str) -> bool {
@@ -73,12 +73,12 @@ fn starts_with(argument: &OsStr, beginning: &str) -> bool {
 /// The driver refuses the command, or an interface fails.
 pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     crate::refuse_mistyped(arguments, HELP)?;
-    let Some(raw) = raw(arguments)? else {
+    let Some(search) = parse_search(arguments)? else {
         return control::command(&paths::etherd().join("discover"), b"\n");
     };
-    let ports = exchange::open_all(&raw.interfaces)?;
-    let survey = survey::everybody(&ports, raw.quiet)?;
-    survey.warn_of_mute(&ports);
+    let ports = exchange::open_all(&search.interfaces)?;
+    let survey = survey::find_all(&ports, search.quiet)?;
+    survey.warn_of_send_errors(&ports);
     let mut out = nines_cli::stdout();
     for (path, seen) in &survey.paths {
         let device = path.address;
@@ -87,7 +87,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
         let buffers = seen.buffers;
         let payload = seen.payload(ports[path.port].link.mtu);
         let label = String::from_utf8_lossy(&seen.string);
-        if raw.json {
+        if search.json {
             let netif = json!(netif);
             let label = clean_json(&json!(label));
             writeln!(
@@ -110,12 +110,13 @@ mod tests {
     #[test]
     fn other_arguments_are_ignored_without_an_interface() {
         let words = |words: &[&str]| words.iter().map(OsString::from).collect::<Vec<_>>();
-        assert_eq!(raw(&words(&[])).unwrap(), None);
-        assert_eq!(raw(&words(&["-x", "--json", "eth1"])).unwrap(), None);
-        let asked = raw(&words(&["--interface=eth1", "e0", "--interface", "eth2", "--json"])).unwrap().unwrap();
+        assert_eq!(parse_search(&words(&[])).unwrap(), None);
+        assert_eq!(parse_search(&words(&["-x", "--json", "eth1"])).unwrap(), None);
+        let asked =
+            parse_search(&words(&["--interface=eth1", "e0", "--interface", "eth2", "--json"])).unwrap().unwrap();
         assert_eq!((asked.interfaces, asked.json), (vec!["eth1".to_owned(), "eth2".to_owned()], true));
         assert_eq!(asked.operands, ["e0"]);
-        assert!(raw(&words(&["--interface"])).is_err());
-        assert!(raw(&words(&["--interface", "a", "--timeout", "x"])).is_err());
+        assert!(parse_search(&words(&["--interface"])).is_err());
+        assert!(parse_search(&words(&["--interface", "a", "--timeout", "x"])).is_err());
     }
 }

@@ -134,6 +134,7 @@ impl Port {
         self.socket.send(&question.frame(self.mac()))
     }
 
+    /// Receives one frame without waiting, and returns its length. `None`: there is no usable frame now.
     fn receive(&self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
         match self.socket.receive(buffer) {
             // Every valid answer fits into the buffer, so a longer frame is ignored.
@@ -215,11 +216,10 @@ pub fn ask<T>(
         let until = deadline.map_or(next, |deadline| deadline.min(next));
         while let Some(answer) = wait(std::slice::from_ref(port), until)? {
             let header = &answer.header;
-            let ours = (header.tag, header.command) == (question.tag, question.command);
-            if ours
-                && question.address.reaches(header.address)
-                && let Some(taken) = take(&answer)?
-            {
+            let is_ours = header.tag == question.tag
+                && header.command == question.command
+                && question.address.reaches(header.address);
+            if is_ours && let Some(taken) = take(&answer)? {
                 return Ok(Some(taken));
             }
         }

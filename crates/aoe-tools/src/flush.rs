@@ -91,9 +91,10 @@ fn known(names: &[OsString]) -> anyhow::Result<Option<Vec<Device>>> {
         writeln!(io::stderr(), "aoe-flush Error: \"{}\" is not an aoe device", name.to_string_lossy())?;
         unknown = true;
     }
-    Ok((!unknown).then_some(devices))
+    Ok(if unknown { None } else { Some(devices) })
 }
 
+/// Runs `aoe-flush --dead`.
 fn fail(arguments: &[OsString]) -> anyhow::Result<Exit> {
     let line = (Grammar { letters: "", names: &["dead", "timeout:"] }).parse(arguments)?;
     let timeout = line.options.iter().rev().find(|option| option.name == "timeout");

@@ -27,7 +27,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     let names = match arguments {
         [clear] if clear == "-c" => OsString::new(),
         [clear, _, ..] if clear == "-c" => {
-            complain("-c flag takes no arguments")?;
+            log_error("-c flag takes no arguments")?;
             return Ok(Exit::No);
         }
         names => names.join(OsStr::new(" ")),
@@ -42,7 +42,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     for name in names.as_encoded_bytes().split(|byte| byte.is_ascii_whitespace()).filter(|name| !name.is_empty()) {
         let name = String::from_utf8_lossy(name);
         if paths::network_interface(OsStr::new(&*name)).is_none() {
-            complain(&format!("\"{name}\" is not a network interface"))?;
+            log_error(&format!("\"{name}\" is not a network interface"))?;
             unknown = true;
         }
     }
@@ -58,6 +58,6 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     control::command(&paths::etherd().join("interfaces"), &command)
 }
 
-fn complain(what: &str) -> io::Result<()> {
+fn log_error(what: &str) -> io::Result<()> {
     writeln!(io::stderr(), "aoe-interfaces Error: {what}")
 }

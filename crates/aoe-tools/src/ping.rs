@@ -35,7 +35,7 @@ pub const ORIGINAL: &str = "aoeping";
 const COLUMNS: usize = 16;
 
 #[derive(Debug, Default)]
-struct Wanted {
+struct Options {
     identify: Option<Identify>,
     verbose: bool,
     timeout: Option<Duration>,
@@ -43,6 +43,7 @@ struct Wanted {
     tag: u32,
 }
 
+/// How the answer to IDENTIFY DEVICE is printed: `-i` or `-I`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Identify {
     Hex,
@@ -66,26 +67,26 @@ pub fn run(program: &str, arguments: &[OsString]) -> anyhow::Result<Exit> {
         }
     };
 
-    let mut wanted = Wanted { tag: USER_TAG, ..Wanted::default() };
+    let mut options = Options { tag: USER_TAG, ..Options::default() };
     for option in &line.options {
         match option.name.as_str() {
             "h" => {
                 usage(program)?;
                 return Ok(Exit::Ok);
             }
-            "v" => wanted.verbose = true,
-            "i" => wanted.identify = Some(Identify::Hex),
-            "I" => wanted.identify = Some(Identify::Fields),
-            "t" => wanted.tag = tag(&option.value)?,
+            "v" => options.verbose = true,
+            "i" => options.identify = Some(Identify::Hex),
+            "I" => options.identify = Some(Identify::Fields),
+            "t" => options.tag = tag(&option.value)?,
             "s" => match getopt::number(&option.value, 1, u32::MAX) {
-                Ok(seconds) => wanted.timeout = Some(Duration::from_secs(seconds.into())),
+                Ok(seconds) => options.timeout = Some(Duration::from_secs(seconds.into())),
                 Err(_) => {
                     writeln!(io::stderr(), "{program} Error: timeout seconds must be one or more")?;
                     return Ok(Exit::No);
                 }
             },
             _ => match Smart::parse(&option.value.to_string_lossy()) {
-                Ok(smart) => wanted.smart = Some(smart),
+                Ok(smart) => options.smart = Some(smart),
                 Err(error) => {
                     writeln!(io::stderr(), "{program} Error: {error}")?;
                     return Ok(Exit::No);
@@ -105,13 +106,13 @@ pub fn run(program: &str, arguments: &[OsString]) -> anyhow::Result<Exit> {
     let conversation = Conversation {
         port: Port::open(&netif.to_string_lossy())?,
         address,
-        deadline: wanted.timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
+        deadline: options.timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
     };
-    if let Some(exit) = conversation.run(&wanted)? {
+    if let Some(exit) = conversation.run(&options)? {
         return Ok(exit);
     }
     nines_cli::stdout().flush()?;
-    let seconds = wanted.timeout.unwrap_or_default().as_secs();
+    let seconds = options.timeout.unwrap_or_default().as_secs();
     log(format_args!("{address}: no answer on {} within {seconds} s", netif.to_string_lossy()));
     if program == ORIGINAL {
         // `aoeping` of aoetools dies of SIGALRM at its timeout, which a shell reports as status 142.
@@ -132,6 +133,7 @@ fn tag(text: &OsStr) -> anyhow::Result<u32> {
     Ok(u32::try_from(number & i64::from(u32::MAX)).unwrap_or(0) | USER_TAG)
 }
 
+/// The requests to one target, which all share one deadline.
 struct Conversation {
     port: Port,
     address: Address,
@@ -140,27 +142,27 @@ struct Conversation {
 
 impl Conversation {
     /// Asks the target and prints its answers. `None`: there was no answer in time.
-    fn run(&self, wanted: &Wanted) -> anyhow::Result<Option<Exit>> {
+    fn run(&self, options: &Options) -> anyhow::Result<Option<Exit>> {
         let mut out = nines_cli::stdout();
         let address = self.address;
-        if wanted.verbose {
+        if options.verbose {
             let shelf = address.shelf.0;
             let slot = address.slot.0;
             let netif = &self.port.name;
-            writeln!(out, "tag: {:x}\neth: {netif}\nshelf: {shelf}\nslot: {slot}", wanted.tag)?;
+            writeln!(out, "tag: {:x}\neth: {netif}\nshelf: {shelf}\nslot: {slot}", options.tag)?;
         }
         let query = config::query(config::Action::Read, b"")?;
         let mut question =
-            Question { to: Mac::BROADCAST, address, command: Command::Config, tag: wanted.tag, argument: &query };
+            Question { to: Mac::BROADCAST, address, command: Command::Config, tag: options.tag, argument: &query };
         let Some(found) = self.ask(&question, true, is_config, "send config query")? else { return Ok(None) };
         let mac = found.header.source;
-        if wanted.verbose {
+        if options.verbose {
             writeln!(out, "config query response:")?;
             dump(&mut out, &found.frame)?;
             writeln!(out, "\nfound {address} with mac {}", mac.plain())?;
             out.flush()?;
         }
-        if wanted.identify.is_none() && wanted.smart.is_none() {
+        if options.identify.is_none() && options.smart.is_none() {
             return Ok(Some(Exit::Ok));
         }
 
@@ -168,11 +170,12 @@ impl Conversation {
         question = Question {
             to: mac,
             command: Command::Ata,
-            tag: wanted.tag.wrapping_add(1) | USER_TAG,
+            tag: options.tag.wrapping_add(1) | USER_TAG,
             argument: &request,
             ..question
         };
-        let Some(answer) = self.ask(&question, true, |answer| is_disk(answer, SECTOR), "send ATA identify device")?
+        let Some(answer) =
+            self.ask(&question, true, |answer| is_ata_answer(answer, SECTOR), "send ATA identify device")?
         else {
             return Ok(None);
         };
@@ -180,7 +183,7 @@ impl Conversation {
             log(format_args!("{address}: IDENTIFY DEVICE failed"));
             return Ok(Some(Exit::No));
         };
-        match wanted.identify {
+        match options.identify {
             Some(Identify::Hex) => {
                 writeln!(out, "device identify response:")?;
                 dump(&mut out, sector)?;
@@ -189,7 +192,7 @@ impl Conversation {
             None => {}
         }
 
-        let Some(smart) = &wanted.smart else { return Ok(Some(Exit::Ok)) };
+        let Some(smart) = &options.smart else { return Ok(Some(Exit::Ok)) };
         if !Smart::is_announced(sector) {
             writeln!(io::stderr(), "Error: {address} does not support SMART")?;
             return Ok(Some(Exit::No));
@@ -199,9 +202,9 @@ impl Conversation {
             fill(&mut data)?;
         }
         let request = smart.registers().with_data(if smart.sends_data() { &data } else { &[] });
-        question = Question { tag: wanted.tag.wrapping_add(2) | USER_TAG, argument: &request, ..question };
-        let due = if smart.brings_data() { SECTOR } else { 0 };
-        let whole = |answer: &Answer| is_disk(answer, due);
+        question = Question { tag: options.tag.wrapping_add(2) | USER_TAG, argument: &request, ..question };
+        let due = if smart.returns_data() { SECTOR } else { 0 };
+        let whole = |answer: &Answer| is_ata_answer(answer, due);
         let Some(answer) = self.ask(&question, smart.may_be_repeated(), whole, "send SMART command")? else {
             return Ok(None);
         };
@@ -229,7 +232,7 @@ impl Conversation {
         ] {
             writeln!(out, "{name:>20}: 0x{value:02x}")?;
         }
-        if smart.brings_data() {
+        if smart.returns_data() {
             writeln!(out, "SMART data:")?;
             dump(out, data.get(..SECTOR).unwrap_or(data))?;
         }
@@ -242,14 +245,14 @@ impl Conversation {
         &self,
         question: &Question<'_>,
         again: bool,
-        is_whole: impl Fn(&Answer) -> bool,
+        is_complete: impl Fn(&Answer) -> bool,
         what: &str,
     ) -> anyhow::Result<Option<Answer>> {
         exchange::ask(&self.port, question, again, self.deadline, what, |answer| {
             if let Some(error) = answer.refusal() {
                 anyhow::bail!("{}: refused: {}", self.address, exchange::refusal_words(error));
             }
-            Ok(if is_whole(answer) { Some(answer.clone()) } else { None })
+            Ok(if is_complete(answer) { Some(answer.clone()) } else { None })
         })
     }
 }
@@ -259,7 +262,7 @@ fn is_config(answer: &Answer) -> bool {
 }
 
 /// Whether the answer is an ATA answer with at least `due` bytes of data. An ATA error may have less data.
-fn is_disk(answer: &Answer, due: usize) -> bool {
+fn is_ata_answer(answer: &Answer, due: usize) -> bool {
     Registers::parse(answer.argument())
         .is_ok_and(|(registers, data)| data.len() >= due || registers.command_status & status::ERROR != 0)
 }

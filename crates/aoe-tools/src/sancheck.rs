@@ -44,11 +44,13 @@ const BATCH: usize = 16;
 /// The default of `--timeout`: the search ends when no new target has answered for this long.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A network interface of this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Local {
     name: String,
     up: bool,
     mtu: usize,
+    /// The NIC's PCI id as `vendor:device`. Empty if it has none.
     pci: String,
 }
 
@@ -94,8 +96,8 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
             Err(error) => anyhow::bail!("{error:#}"),
         }
     }
-    let survey = survey::everybody(&ports, quiet)?;
-    skipped.extend(survey.mute.iter().map(|(at, why)| (ports[*at].name.clone(), why.clone())));
+    let survey = survey::find_all(&ports, quiet)?;
+    skipped.extend(survey.send_errors.iter().map(|(at, why)| (ports[*at].name.clone(), why.clone())));
     let carried = carried(&ports, &survey)?;
     let devices = devices(&ports, &survey, &carried);
 
@@ -137,9 +139,12 @@ fn locals(only: &[String]) -> anyhow::Result<Vec<Local>> {
             let text = fs::read_to_string(path).ok()?;
             Some(text.trim().trim_start_matches("0x").to_owned())
         };
-        let pci = identity("vendor").zip(identity("device")).map(|(vendor, device)| format!("{vendor}:{device}"));
+        let pci = match (identity("vendor"), identity("device")) {
+            (Some(vendor), Some(device)) => format!("{vendor}:{device}"),
+            _ => String::new(),
+        };
         let up = flags.contains(InterfaceFlags::IFF_UP);
-        locals.push(Local { name, up, mtu: link.mtu, pci: pci.unwrap_or_default() });
+        locals.push(Local { name, up, mtu: link.mtu, pci });
     }
     Ok(locals)
 }

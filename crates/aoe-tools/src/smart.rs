@@ -16,6 +16,7 @@ enum Data {
     Out,
 }
 
+/// Each command's name for `-S`, its code in the feature register, and the direction of its data.
 const COMMANDS: [(&str, u8, Data); 7] = [
     ("read_data", smart::READ_DATA, Data::In),
     ("offline_immediate", OFFLINE_IMMEDIATE, Data::None),
@@ -31,6 +32,7 @@ const COMMANDS: [(&str, u8, Data); 7] = [
 pub struct Smart {
     feature: u8,
     data: Data,
+    /// The parameter, which goes into the lowest byte of the LBA.
     low: u8,
 }
 
@@ -40,7 +42,10 @@ impl Smart {
     /// # Errors
     /// The command is unknown, or the parameter is not a byte.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
-        let (name, parameter) = text.split_once(':').map_or((text, None), |(name, rest)| (name, Some(rest)));
+        let (name, parameter) = match text.split_once(':') {
+            Some((name, parameter)) => (name, Some(parameter)),
+            None => (text, None),
+        };
         let command = COMMANDS.iter().find(|(known, ..)| *known == name);
         let Some(&(_, feature, data)) = command else { anyhow::bail!("no such SMART command: {name}") };
         let low = parameter.map_or(Some(0), |text| match text.strip_prefix("0x") {
@@ -79,7 +84,7 @@ impl Smart {
 
     /// Whether the disk returns a sector.
     #[must_use]
-    pub fn brings_data(&self) -> bool {
+    pub fn returns_data(&self) -> bool {
         self.data == Data::In
     }
 

@@ -14,7 +14,7 @@ use nix::sys::stat::minor;
 use serde_json::json;
 use transport::nvme::Note;
 
-use crate::discover::{self, Raw};
+use crate::discover::{self, Search};
 use crate::{exchange, survey, target};
 
 pub const HELP: &str = "usage: aoe-stat [regex]
@@ -44,11 +44,11 @@ const MISSING: &str = "(NA)";
 /// sysfs or grep(1) fails.
 pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     crate::refuse_mistyped(arguments, HELP)?;
-    if target::is_meant(arguments) {
+    if target::is_requested(arguments) {
         return target::run(arguments);
     }
-    if let Some(raw) = discover::raw(arguments)? {
-        return show(&find_targets(&raw)?, raw.json, raw.operands.first().map(OsString::as_os_str));
+    if let Some(search) = discover::parse_search(arguments)? {
+        return show(&find_targets(&search)?, search.json, search.operands.first().map(OsString::as_os_str));
     }
     let sysfs = paths::sysfs();
     if !sysfs.join("block").is_dir() {
@@ -66,7 +66,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     show(&devices, json, expression)
 }
 
-/// nvme-disks puts its disks into /dev/etherd too.
+/// Describes a disk that is connected over NVMe/TCP. It is listed because nvme-disks puts it into /dev/etherd too.
 fn over_nvme(note: Note) -> Device {
     let size = fs::read_to_string(format!("/sys/dev/block/{}/size", note.numbers)).unwrap_or_default();
     let [netif, state] = ["nvme", "up"].map(|word| Some(word.to_owned()));
@@ -74,11 +74,11 @@ fn over_nvme(note: Note) -> Device {
 }
 
 /// The targets that answer on these interfaces, in the form in which the driver shows devices.
-fn find_targets(raw: &Raw) -> anyhow::Result<Vec<Device>> {
-    let ports = exchange::open_all(&raw.interfaces)?;
-    let mut survey = survey::everybody(&ports, raw.quiet)?;
+fn find_targets(search: &Search) -> anyhow::Result<Vec<Device>> {
+    let ports = exchange::open_all(&search.interfaces)?;
+    let mut survey = survey::find_all(&ports, search.quiet)?;
     survey.identify(&ports)?;
-    survey.warn_of_mute(&ports);
+    survey.warn_of_send_errors(&ports);
     survey.warn_of_doubles();
     let devices = survey.targets().into_iter().map(|(address, paths)| {
         let mut netifs: Vec<&str> = paths.iter().map(|(path, _)| ports[path.port].name.as_str()).collect();

@@ -44,14 +44,14 @@ pub struct Survey {
     /// The answer on each path, sorted by AoE address, interface and Ethernet address.
     pub paths: BTreeMap<Path, Seen>,
     /// The indexes of interfaces that could not send, with the reason.
-    pub mute: BTreeMap<usize, String>,
+    pub send_errors: BTreeMap<usize, String>,
 }
 
 /// Queries all targets on these interfaces. Ends when no new target has answered for the time `quiet`.
 ///
 /// # Errors
 /// An interface failed.
-pub fn everybody(ports: &[Port], quiet: Duration) -> anyhow::Result<Survey> {
+pub fn find_all(ports: &[Port], quiet: Duration) -> anyhow::Result<Survey> {
     let argument = config::query(Action::Read, b"")?;
     let tag = USER_TAG | std::process::id();
     let mut survey = Survey::default();
@@ -66,7 +66,7 @@ pub fn everybody(ports: &[Port], quiet: Duration) -> anyhow::Result<Survey> {
                 if let Err(error) = port.send(&question)
                     && !exchange::is_loss(&error)
                 {
-                    survey.mute.insert(at, cause(&error));
+                    survey.send_errors.insert(at, cause(&error));
                 }
             }
         }
@@ -142,8 +142,8 @@ impl Survey {
     }
 
     /// Prints which interfaces could not send.
-    pub fn warn_of_mute(&self, ports: &[Port]) {
-        for (at, why) in &self.mute {
+    pub fn warn_of_send_errors(&self, ports: &[Port]) {
+        for (at, why) in &self.send_errors {
             log(format_args!("{}: {why}", ports[*at].name));
         }
     }

@@ -46,7 +46,8 @@ milliseconds.
 
 /// The driver's estimate counts as small if the retransmit timeout that results from it is below this.
 const SMALL_TIMEOUT: Duration = Duration::from_millis(50);
-/// On a slow network, the retransmit timeout also counts as small if it is below `READ_TIME_FACTOR` times the duration of a read.
+/// On a slow network, the retransmit timeout also counts as small if it is below this many times the duration of a
+/// read.
 const READ_TIME_FACTOR: u32 = 10;
 /// A retransmit timeout above this means that the driver has reset its estimate of the round trip time.
 const RESET_TIMEOUT: Duration = Duration::from_secs(1);
@@ -157,7 +158,7 @@ impl Warmer {
             if sysfs::is_up(&self.name) {
                 waiting = false;
                 if let Err(error) = self.keep_open(&mut held) {
-                    self.complain(&error);
+                    self.log_error(&error);
                 }
             } else if !waiting {
                 waiting = true;
@@ -180,7 +181,7 @@ impl Warmer {
                 && self.is_down_and_closed()
                 && let Err(error) = control::flush(control::DOWN)
             {
-                self.complain(&error);
+                self.log_error(&error);
             }
         }
     }
@@ -190,7 +191,7 @@ impl Warmer {
         state.starts_with("down") && !state.ends_with("closewait")
     }
 
-    fn complain(&mut self, error: &anyhow::Error) {
+    fn log_error(&mut self, error: &anyhow::Error) {
         if self.logged.is_none_or(|logged| logged.elapsed() >= ERROR_LOG_INTERVAL) {
             self.logged = Some(Instant::now());
             log(format_args!("{}: {error:#}", self.name));

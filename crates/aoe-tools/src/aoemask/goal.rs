@@ -1,4 +1,4 @@
-//! Decides how a mask list must be edited. No I/O.
+//! Decides how fence_aoemask must edit a target's mask list to deny or admit a host. No I/O.
 //!
 //! A target serves the hosts on its list, or everybody if the list is empty. So the last host on a list is never
 //! deleted, and a single host cannot be denied while the list is empty.
@@ -64,6 +64,7 @@ impl Goal {
     }
 }
 
+/// The edit that removes `remove` and adds `add`. One of them is empty, and `verb` is the directive for the other.
 fn edit(list: &[Mac], firmware: u16, remove: &[Mac], add: &[Mac], verb: Verb) -> Step {
     if is_vblade(firmware) {
         return match vblade::plan(list, remove, add) {
@@ -72,7 +73,7 @@ fn edit(list: &[Mac], firmware: u16, remove: &[Mac], add: &[Mac], verb: Verb) ->
         };
     }
     let macs = remove.iter().chain(add);
-    let needed = macs.filter(|mac| list.contains(mac) == (verb == Verb::Delete));
+    let needed = macs.filter(|mac| if verb == Verb::Delete { list.contains(mac) } else { !list.contains(mac) });
     Step::Edit(needed.map(|mac| Directive { verb, mac: *mac }).collect())
 }
 

@@ -60,17 +60,17 @@ fn run(options: &Options) -> anyhow::Result<ExitCode> {
     }
 
     let mut ports = Vec::new();
-    let mut closed = Vec::new();
+    let mut open_errors = Vec::new();
     for name in options.used_interfaces() {
         match wire::open(name) {
             Ok(port) => ports.push(port),
-            Err(error) => closed.push(error),
+            Err(error) => open_errors.push(error),
         }
     }
     // `off` and `on` still edit the reachable targets if some of the interfaces cannot be used.
     let edits = matches!(options.action, Action::Off | Action::On);
-    if !closed.is_empty() && (ports.is_empty() || !edits) {
-        return Err(closed.remove(0));
+    if !open_errors.is_empty() && (ports.is_empty() || !edits) {
+        return Err(open_errors.remove(0));
     }
 
     let goal = match options.action {
@@ -110,7 +110,7 @@ fn run(options: &Options) -> anyhow::Result<ExitCode> {
         editor.run(until).context("AoE")?;
         own.join().map_err(|_| anyhow::anyhow!("internal error: editing this host's own targets has crashed"))
     })?;
-    report(options, &editor, &own, closed.iter().map(|error| format!("{error:#}")).collect())
+    report(options, &editor, &own, open_errors.iter().map(|error| format!("{error:#}")).collect())
 }
 
 /// Lists each target with the index of its interface. A target without a named interface is expected at all of
@@ -119,7 +119,10 @@ fn targets(options: &Options, ports: &[Port]) -> Vec<(usize, Address)> {
     let mut targets = Vec::new();
     for plug in &options.plugs {
         for (at, port) in ports.iter().enumerate() {
-            let named = plug.interface.as_ref().map_or(options.interfaces.contains(&port.name), |it| *it == port.name);
+            let named = match &plug.interface {
+                Some(interface) => *interface == port.name,
+                None => options.interfaces.contains(&port.name),
+            };
             if named && !targets.contains(&(at, plug.address)) {
                 targets.push((at, plug.address));
             }

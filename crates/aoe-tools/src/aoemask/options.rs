@@ -1,4 +1,5 @@
-//! Reads the options from the command line, or from `name=value` lines on standard input.
+//! Reads fence_aoemask's options from the command line, or from `name=value` lines on standard input, which is how
+//! cluster software calls a fence agent.
 
 use std::io::Read;
 use std::time::Duration;
@@ -71,7 +72,9 @@ pub struct Plug {
 pub struct Options {
     pub action: Action,
     pub interfaces: Vec<String>,
+    /// The AoE targets. "Plug" is the fence agents' name for the thing that is switched.
     pub plugs: Vec<Plug>,
+    /// The Ethernet addresses of the host that is denied or admitted.
     pub victims: Vec<Mac>,
     /// The agent fails if it has not finished after this time.
     pub timeout: Duration,

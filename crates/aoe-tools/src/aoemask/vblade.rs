@@ -123,6 +123,7 @@ pub fn plan(list: &[Mac], remove: &[Mac], add: &[Mac]) -> Option<Vec<Directive>>
 fn next_add(list: &List, wanted: &[Mac]) -> Option<Mac> {
     let place = list.searched();
     let there = list.places[place];
+    // If the add would overwrite the only entry of a wanted host, it writes that host again.
     let elsewhere = |mac: Mac| list.entries().iter().enumerate().any(|(at, entry)| at != place && *entry == mac);
     if place < list.length && wanted.contains(&there) && !elsewhere(there) {
         return Some(there);
@@ -134,7 +135,10 @@ fn next_add(list: &List, wanted: &[Mac]) -> Option<Mac> {
     // needed, because vblade does not add an address that it finds in its list.
     let groups = (0..MAX_ENTRIES).filter_map(|n| u8::try_from(n).ok()).map(|n| Mac([1, 0, 0, 0, 0, n]));
     let unused = std::iter::once(NOBODY).chain(groups).find(|mac| !list.finds(*mac));
-    missing.or(again).copied().or(unused)
+    match (missing, again) {
+        (Some(mac), _) | (None, Some(mac)) => Some(*mac),
+        (None, None) => unused,
+    }
 }
 
 #[cfg(test)]

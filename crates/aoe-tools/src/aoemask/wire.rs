@@ -1,4 +1,4 @@
-//! Sends mask and config messages to targets and receives their answers.
+//! The network side of fence_aoemask: sends mask and config messages to AoE targets, and parses their answers.
 
 use std::io;
 use std::time::Instant;
@@ -23,6 +23,7 @@ pub struct Reply {
     pub content: Content,
 }
 
+/// What an answer says.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Content {
     /// The firmware version, from an answer to a config message.

@@ -34,6 +34,7 @@ pub struct Target {
     pub servers: Vec<Server>,
 }
 
+/// One Ethernet address that answers for a target, and the progress of editing its mask list.
 #[derive(Debug)]
 pub struct Server {
     pub mac: Mac,
@@ -41,7 +42,9 @@ pub struct Server {
     firmware: u16,
     /// The tag of the last request to read the mask list. An answer with another tag is stale.
     tag: u32,
+    /// When that request was sent.
     asked: Instant,
+    /// How many edits were sent.
     edits: u32,
 }
 
@@ -63,6 +66,7 @@ pub struct Editor<'a> {
     pub targets: Vec<Target>,
     goal: Goal,
     verbose: bool,
+    /// The requests of this run have the tags from `first_tag` to `last_tag`.
     first_tag: u32,
     last_tag: u32,
 }

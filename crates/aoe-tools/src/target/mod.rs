@@ -25,7 +25,7 @@ pub struct Report {
 
 /// Whether these arguments ask for targets instead of devices.
 #[must_use]
-pub fn is_meant(arguments: &[OsString]) -> bool {
+pub fn is_requested(arguments: &[OsString]) -> bool {
     arguments.iter().any(|argument| argument == "--target")
 }
 

@@ -6,6 +6,7 @@ use nines_proto::aoe::statistics::{Client, Export, Interface, Latency};
 
 use super::Report;
 
+/// The name and the value of a label.
 type Label<'l> = (&'static str, &'l str);
 
 /// A metric that each client has: its name, its type, and its values, each with a label.
@@ -13,7 +14,9 @@ struct ByClient {
     name: &'static str,
     kind: &'static str,
     help: &'static str,
+    /// The name of the label that tells the metric's values apart.
     label: &'static str,
+    /// Returns each value of that label, with the client's number for it.
     values: fn(&Client) -> Vec<(&'static str, u64)>,
 }
 

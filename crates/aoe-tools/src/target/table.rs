@@ -1,4 +1,4 @@
-//! Formats the counters as a table for people.
+//! Formats the counters of `aoe-stat --target` as tables for people: one of exports and clients, and one of interfaces.
 
 use nines_cli::{aligned, clean};
 use nines_proto::aoe::statistics::{Client, Latency};
