@@ -13,6 +13,7 @@ use crate::holders::Holder;
 use crate::net::Waker;
 use crate::survivors;
 
+/// The connections of dead clients, whose locks are not released yet.
 #[derive(Debug)]
 pub struct Abandoned {
     waker: Arc<Waker>,
@@ -57,16 +58,16 @@ impl Connection {
             self.programs = survivors::watch(vec![self.holder.clone()], Arc::clone(waker)).ok();
             return false;
         };
-        let Some(left) = programs.try_iter().last() else { return false };
-        if !left.is_empty() {
+        let Some(still_running) = programs.try_iter().last() else { return false };
+        if !still_running.is_empty() {
             let pid = self.holder.pid;
             log(format_args!(
                 "pid {pid} has ended without releasing its locks; they stay held until these programs have ended too: \
                  {}",
-                Survivor::list(&left)
+                Survivor::list(&still_running)
             ));
         }
-        left.is_empty()
+        still_running.is_empty()
     }
 }
 

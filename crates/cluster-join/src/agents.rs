@@ -1,4 +1,5 @@
-//! Runs fence agents. Each job has a named thread of its own, which reports to the main loop.
+//! Runs fence agents, the programs that switch another host off, when the engine asks for that. An agent can take a
+//! minute, so each job has a thread of its own, which reports the result to the main loop.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use crate::net::Waker;
 /// Starts jobs, and receives their results.
 #[derive(Debug)]
 pub struct Agents {
+    /// The two ends of the channel for results. Each result comes with the number of its job.
     ends: Sender<(u64, End)>,
     arrivals: Receiver<(u64, End)>,
     waker: Arc<Waker>,
@@ -80,7 +82,7 @@ impl Agents {
         }
     }
 
-    /// The results that have arrived since the last call.
+    /// The results that have arrived since the last call, each with the number of its job.
     pub fn ended(&self) -> Vec<(u64, End)> {
         self.arrivals.try_iter().collect()
     }

@@ -1,5 +1,5 @@
-//! Writes cluster.conf to disk, looks up the addresses of its nodes, and reads the keys. All that can be slow, so it runs
-//! in a thread.
+//! A thread that writes cluster.conf to disk, looks up the addresses of its nodes, and reads the cluster's key file.
+//! A disk or a name server can be slow, and the main loop must not wait for them, or this node would lose its lease.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -29,21 +29,19 @@ pub enum Done {
     /// The result of writing cluster.conf. `Err` says why the write failed. `Ok` means that the file is written; its
     /// text names problems with the addresses or the key, and is empty if there are none. It comes again whenever
     /// these problems change.
-    Stored {
-        version: u32,
-        result: Result<String, String>,
-    },
+    Stored { version: u32, result: Result<String, String> },
     /// The addresses of the nodes whose names could be looked up.
-    Found {
-        conf: Box<Conf>,
-        addresses: Vec<(NodeId, Choices)>,
-    },
+    Found { conf: Box<Conf>, addresses: Vec<(NodeId, Choices)> },
+    /// The key file was read again.
     Keys(Keyring),
 }
 
 enum Job {
-    Store(u32, String),
+    /// Write this version of cluster.conf to the disk, and look up its nodes.
+    Store { version: u32, text: String },
+    /// Look up the nodes of the configuration with this text.
     Find(String),
+    /// Read this key file.
     Keys(PathBuf),
 }
 
@@ -54,16 +52,18 @@ pub struct ConfFile {
     pub done: Receiver<Done>,
     pub wakeup: Wakeup,
     path: PathBuf,
+    /// Set by the thread while the file on disk differs from the one that the daemon has read or written last.
     is_edited: Arc<AtomicBool>,
 }
 
 impl ConfFile {
     /// Starts the thread. `unresolved` is a configuration with nodes whose addresses are not known yet: the thread retries
-    /// until it has found them all. `usual` is the default key file, or `None` if the command line names a key file.
+    /// until it has found them all. `default_key` is the default key file, or `None` if the command line names a key
+    /// file.
     ///
     /// # Errors
     /// The thread or its socket cannot be made.
-    pub fn start(path: &Path, me: NodeId, usual: Option<PathBuf>, unresolved: Option<Conf>) -> io::Result<Self> {
+    pub fn start(path: &Path, me: NodeId, default_key: Option<PathBuf>, unresolved: Option<Conf>) -> io::Result<Self> {
         let (jobs, inbox) = channel();
         let (outbox, done) = channel();
         let (waker, wakeup) = wake::pair()?;
@@ -72,7 +72,7 @@ impl ConfFile {
         let writer = Writer {
             path: path.into(),
             me,
-            usual,
+            default_key,
             unresolved,
             inbox,
             outbox,
@@ -95,7 +95,7 @@ impl ConfFile {
     /// Writes `text` to the file. [`Done::Stored`] has the result.
     pub fn store(&self, version: u32, text: String) {
         // The send cannot fail, because the thread runs for as long as this sender exists.
-        let _ = self.jobs.send(Job::Store(version, text));
+        let _ = self.jobs.send(Job::Store { version, text });
     }
 
     /// Looks up the nodes of a configuration, without writing it to the file.
@@ -109,11 +109,12 @@ impl ConfFile {
     }
 }
 
+/// The state of the thread.
 struct Writer {
     path: PathBuf,
     me: NodeId,
     /// The key file for a configuration that names none. `None`: the command line names the key file.
-    usual: Option<PathBuf>,
+    default_key: Option<PathBuf>,
     /// A configuration with nodes whose addresses are not known yet.
     unresolved: Option<Box<Conf>>,
     inbox: Receiver<Job>,
@@ -139,7 +140,7 @@ impl Writer {
         let mut written = None;
         loop {
             match self.inbox.recv_timeout(POLL_INTERVAL) {
-                Ok(Job::Store(version, text)) => {
+                Ok(Job::Store { version, text }) => {
                     let address_problems = self.resolve(parse(&text));
                     let result = replace(&self.path, text.as_bytes());
                     let result = result.map_err(|error| format!("{}: {error}", self.path.display()));
@@ -210,15 +211,17 @@ impl Writer {
 
     /// What is wrong with the addresses, and with the key of the configuration `text`.
     fn problems(&self, addresses: String, text: &str) -> String {
-        [addresses, self.key_problem(text)].into_iter().filter(|wrong| !wrong.is_empty()).collect::<Vec<_>>().join("; ")
+        let mut problems = vec![addresses, self.key_problem(text)];
+        problems.retain(|problem| !problem.is_empty());
+        problems.join("; ")
     }
 
     /// Checks the key file that cluster-join would use with the configuration `text`. If it cannot be read,
     /// cluster-join would not start again on this host, and the returned text says so. Otherwise the text is empty.
     fn key_problem(&self, text: &str) -> String {
-        let Some(usual) = &self.usual else { return String::new() };
+        let Some(default_key) = &self.default_key else { return String::new() };
         let Some(conf) = parse(text) else { return String::new() };
-        match Keyring::load(conf.keyfile.as_ref().unwrap_or(usual)) {
+        match Keyring::load(conf.keyfile.as_ref().unwrap_or(default_key)) {
             Ok(_) => String::new(),
             Err(error) => format!("cluster-join will not start again: {:#}", anyhow::Error::new(error)),
         }

@@ -30,11 +30,12 @@ const MAX_UNREAD: usize = MAX_LINE;
 
 /// An event from a client.
 #[derive(Debug)]
-pub enum Heard {
+pub enum ClientEvent {
     Call {
         caller: Caller,
         call: Call,
     },
+    /// The connection has closed, and its locks and keys may be freed at once.
     Closed {
         connection: u64,
     },
@@ -48,31 +49,33 @@ pub struct Control {
     path: PathBuf,
     listener: UnixListener,
     connections: BTreeMap<u64, Connection>,
+    /// The number that the next connection gets.
     next: u64,
     counters: Arc<Counters>,
     holders: Holders,
     /// Set after accept(2) has failed. The next poll then skips the listener, because otherwise it would return at once
     /// and cause a busy loop.
-    resting: bool,
+    skips_listener: bool,
 }
 
 #[derive(Debug)]
 struct Connection {
     stream: UnixStream,
+    /// The client runs as root or as this daemon's user, and may make all calls. Any other client is read-only.
     may_steer: bool,
     uid: u32,
     pid: i32,
     input: Vec<u8>,
     output: Vec<u8>,
     /// How many locks and keys the client has asked for, minus the locks that it has given back.
-    wanted: u32,
+    unreleased: u32,
     /// Nothing more is read from the client. The connection closes when all output is written.
     ending: bool,
 }
 
 impl Control {
     /// Listens at `path`. This process's user may make all calls, and the members of `group` get read-only access. A
-    /// socket that a dead daemon left behind is replaced.
+    /// socket that a dead daemon left behind is replaced. `former` are the lock holders of the daemon's previous run.
     ///
     /// # Errors
     /// Another daemon answers at `path`, no socket can be made there, or the group does not exist.
@@ -108,13 +111,14 @@ impl Control {
         make_clients_file(path)?;
         let holders = Holders::open(path, former).with_context(|| format!("{name}.holders"))?;
         let connections = BTreeMap::new();
-        Ok(Self { path: path.into(), listener, connections, next: 1, counters, holders, resting: false })
+        Ok(Self { path: path.into(), listener, connections, next: 1, counters, holders, skips_listener: false })
     }
 
-    /// The descriptors to poll, each with the events to wait for. `None` stands for the listener.
+    /// The descriptors to poll, each with the number of its connection and the events to wait for. The listener has no
+    /// number.
     pub fn poll_list(&self) -> Vec<(Option<u64>, BorrowedFd<'_>, PollFlags)> {
         let mut list = Vec::with_capacity(self.connections.len() + 1);
-        if self.connections.len() < MAX_CONNECTIONS && !self.resting {
+        if self.connections.len() < MAX_CONNECTIONS && !self.skips_listener {
             list.push((None, self.listener.as_fd(), PollFlags::POLLIN));
         }
         for (id, connection) in &self.connections {
@@ -127,13 +131,13 @@ impl Control {
         list
     }
 
-    /// Accepts pending connections. `any` says whether poll has reported the listener as readable.
+    /// Accepts pending connections, if poll has reported the listener as readable.
     ///
     /// # Errors
     /// The kernel does not say which user has connected.
-    pub fn accept(&mut self, any: bool) -> anyhow::Result<()> {
-        self.resting = false;
-        if !any {
+    pub fn accept(&mut self, is_readable: bool) -> anyhow::Result<()> {
+        self.skips_listener = false;
+        if !is_readable {
             return Ok(());
         }
         while self.connections.len() < MAX_CONNECTIONS {
@@ -143,7 +147,7 @@ impl Control {
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => continue,
                 // No descriptors or memory are left. They may be free again when other clients have disconnected.
                 Err(_) => {
-                    self.resting = true;
+                    self.skips_listener = true;
                     break;
                 }
             };
@@ -163,7 +167,7 @@ impl Control {
                 pid: peer.pid(),
                 input: Vec::new(),
                 output: Vec::new(),
-                wanted: 0,
+                unreleased: 0,
                 ending: false,
             };
             self.connections.insert(self.next, connection);
@@ -172,8 +176,8 @@ impl Control {
         Ok(())
     }
 
-    /// Reads from a connection, and adds the calls that are complete to `heard`.
-    pub fn read(&mut self, id: u64, heard: &mut Vec<Heard>) {
+    /// Reads from a connection, and adds the calls that are complete to `client_events`.
+    pub fn read(&mut self, id: u64, client_events: &mut Vec<ClientEvent>) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let mut buffer = [0; 16 << 10];
         // Earlier reads left no complete line, so the next newline can only be in the new bytes.
@@ -185,7 +189,7 @@ impl Control {
             Ok(0) => connection.ending = true,
             Ok(length) => connection.input.extend_from_slice(&buffer[..length]),
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => return,
-            Err(_) => return self.close(id, heard),
+            Err(_) => return self.close(id, client_events),
         }
 
         while let Some(end) = connection.input[seen..].iter().position(|byte| *byte == b'\n') {
@@ -193,19 +197,19 @@ impl Control {
             seen = 0;
             match serde_json::from_slice::<Call>(&line) {
                 Ok(call) => {
-                    if takes(&call.request) {
+                    if may_acquire(&call.request) {
                         if let Err(error) = self.holders.note(id, connection.pid, &connection.stream) {
                             let why = format!("refused, because the list of lock holders cannot be written: {error}");
                             connection.fail(call.id, &why);
                             continue;
                         }
-                        connection.wanted = connection.wanted.saturating_add(1);
-                    } else if gives_back(&call.request) {
-                        connection.wanted = connection.wanted.saturating_sub(1);
+                        connection.unreleased = connection.unreleased.saturating_add(1);
+                    } else if releases(&call.request) {
+                        connection.unreleased = connection.unreleased.saturating_sub(1);
                     }
                     let who = format!("uid {}", connection.uid);
                     let caller = Caller { connection: id, may_steer: connection.may_steer, who };
-                    heard.push(Heard::Call { caller, call });
+                    client_events.push(ClientEvent::Call { caller, call });
                 }
                 Err(error) => connection.fail(0, &format!("malformed request: {error}")),
             }
@@ -223,7 +227,7 @@ impl Control {
 
     /// Writes the output that waits for a connection. Closes the connection if it is broken, if too much output waits,
     /// or if it is ending and everything is written.
-    pub fn write(&mut self, id: u64, heard: &mut Vec<Heard>) {
+    pub fn write(&mut self, id: u64, client_events: &mut Vec<ClientEvent>) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let broken = connection.flush().is_err();
         let unread = connection.output.len() > MAX_UNREAD;
@@ -231,18 +235,18 @@ impl Control {
             if unread {
                 self.counters.add(Cause::HungUp);
             }
-            self.close(id, heard);
+            self.close(id, client_events);
         }
     }
 
-    /// Closes a connection, and reports that in `heard`.
-    pub fn close(&mut self, id: u64, heard: &mut Vec<Heard>) {
+    /// Closes a connection, and reports that in `client_events`.
+    pub fn close(&mut self, id: u64, client_events: &mut Vec<ClientEvent>) {
         if let Some(connection) = self.connections.remove(&id) {
             // A client releases its locks only after it has ended the programs that need them. So if it has released
             // all locks, there are no programs to wait for, even if the log does not have the release yet.
-            heard.push(match self.holders.get(id) {
-                Some(holder) if connection.wanted > 0 => Heard::Abandoned(holder.clone()),
-                _ => Heard::Closed { connection: id },
+            client_events.push(match self.holders.get(id) {
+                Some(holder) if connection.unreleased > 0 => ClientEvent::Abandoned(holder.clone()),
+                _ => ClientEvent::Closed { connection: id },
             });
         }
     }
@@ -331,7 +335,7 @@ fn make_clients_file(socket: &Path) -> anyhow::Result<()> {
 }
 
 /// Whether the call may give the connection a lock or a key.
-fn takes(request: &Request) -> bool {
+fn may_acquire(request: &Request) -> bool {
     matches!(
         request,
         Request::Lock { sticky: false, session: None, .. } | Request::Put { owner: KeyOwner::Connection, .. }
@@ -339,7 +343,7 @@ fn takes(request: &Request) -> bool {
 }
 
 /// Whether the call gives back a lock of the connection.
-fn gives_back(request: &Request) -> bool {
+fn releases(request: &Request) -> bool {
     matches!(request, Request::Unlock { sticky: false, session: None, .. })
 }
 
@@ -387,10 +391,10 @@ mod tests {
         let mut client = UnixStream::connect(&path).unwrap();
         control.accept(true).unwrap();
         client.write_all(&b"{\"id\":1,\"op\":\"status\"}\n".repeat(200)).unwrap();
-        let mut heard = Vec::new();
+        let mut client_events = Vec::new();
         control.connections.get_mut(&1).unwrap().may_steer = false;
-        control.read(1, &mut heard);
-        assert!((1..=READ_ONLY_BYTES_PER_TURN / 20).contains(&heard.len()), "{}", heard.len());
+        control.read(1, &mut client_events);
+        assert!((1..=READ_ONLY_BYTES_PER_TURN / 20).contains(&client_events.len()), "{}", client_events.len());
         let asks = |control: &Control| control.poll_list().last().unwrap().2.contains(PollFlags::POLLIN);
         assert!(asks(&control));
         control.connections.get_mut(&1).unwrap().output = vec![b' '];

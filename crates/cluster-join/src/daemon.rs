@@ -22,7 +22,7 @@ use crate::abandoned::Abandoned;
 use crate::agents::Agents;
 use crate::clock::Clock;
 use crate::conffile::ConfFile;
-use crate::control::{Control, Heard};
+use crate::control::{ClientEvent, Control};
 use crate::count::Counters;
 use crate::disk::Disk;
 use crate::ending;
@@ -49,7 +49,7 @@ struct Found {
     signals: bool,
     /// The threads of the network have events from other nodes.
     net: bool,
-    /// Another thread has a result: about the disk, fence agents, the seal, leftovers, or programs that outlived their connection.
+    /// Another thread has a result. [`Daemon::helpers`] says which threads these are.
     helpers: bool,
     /// The thread that writes cluster.conf has written it, or has found addresses of nodes.
     file: bool,
@@ -57,44 +57,55 @@ struct Found {
     accept: bool,
 }
 
-/// The input of one turn of the main loop.
+/// The input of one turn, which is one pass through the main loop.
 pub struct Arrived {
     writes: Vec<Done>,
     /// From other nodes, fence agents, the hook and the watchdog.
     events: Vec<Event>,
-    calls: Vec<Heard>,
+    calls: Vec<ClientEvent>,
 }
 
+/// A write to the log that failed because the disk is full.
+pub struct Unwritten {
+    write: Write,
+    /// When it is tried again, in milliseconds of the daemon's clock.
+    retry_at: u64,
+}
+
+/// The engine, which makes all decisions, and the parts that connect it to the network, the disk and the clients.
 pub struct Daemon {
     pub engine: Engine,
     pub writer: Writer,
     pub disk: Disk,
-    /// A write that failed because the disk is full, and the time at which it is tried again.
-    pub unwritten: Option<(Write, u64)>,
+    pub unwritten: Option<Unwritten>,
     pub net: Net,
     /// The events from other nodes.
     pub arrivals: Receiver<Event>,
+    /// Wakes the main loop when `arrivals` has an event.
     pub wakeup: Wakeup,
     pub control: Control,
     /// What the clients have said since the last turn.
-    pub heard: Vec<Heard>,
+    pub client_events: Vec<ClientEvent>,
     pub counters: Arc<Counters>,
+    /// The path of the cluster's key file.
     pub keys: PathBuf,
     pub file: ConfFile,
     pub me: NodeId,
     /// The nodes whose addresses were found, this one included.
     pub known: BTreeMap<NodeId, Place>,
     /// The nodes with which this node should have sessions.
-    pub wired: Vec<NodeId>,
+    pub session_nodes: Vec<NodeId>,
     pub times: Times,
     /// The daemon has to stop, because of a signal or at the engine's request.
     pub stop: bool,
     pub signals: SignalFd,
     pub clock: Clock,
+    /// When the greeting, the first message of each new session, was last renewed. In milliseconds of `clock`.
     pub hello_at: u64,
+    /// When the daemon last checked whether to try other addresses of unreachable nodes.
     pub addresses_at: u64,
-    /// The next value of `wired`, while it is not on the disk.
-    pub next_wired: Option<Vec<NodeId>>,
+    /// The next value of `session_nodes`, while it is not on the disk.
+    pub next_session_nodes: Option<Vec<NodeId>>,
     /// When to try again to listen at an address that this host could not use.
     pub listen_retry_at: u64,
     pub agents: Agents,
@@ -103,7 +114,9 @@ pub struct Daemon {
     pub watchdog: Option<Guard>,
     /// The result of opening the watchdog, until the next turn gives it to the engine.
     pub armed: Option<Result<(), String>>,
+    /// Runs the program that seals this host, which means that it blocks its network traffic.
     pub hook: Hook,
+    /// Reports what is in use on this host although only a member may use it. See [`crate::leftovers`].
     pub leftovers: Receiver<Vec<String>>,
     /// Reports the programs that still use locks of the previous run.
     pub survivors: Receiver<Vec<Survivor>>,
@@ -118,13 +131,16 @@ impl Sources for Daemon {
 
     fn take_arrived(&mut self) -> Arrived {
         let writes = std::iter::from_fn(|| self.writer.next_result()).collect();
-        let mut events: Vec<Event> = self.armed.take().map(Event::Armed).into_iter().collect();
+        let mut events = Vec::new();
+        if let Some(result) = self.armed.take() {
+            events.push(Event::Armed(result));
+        }
         events.extend(self.arrivals.try_iter());
         for (number, end) in self.agents.ended() {
             events.push(Event::Fenced { number, end });
         }
         events.extend(self.hook.ended().map(Event::Sealed));
-        Arrived { writes, events, calls: std::mem::take(&mut self.heard) }
+        Arrived { writes, events, calls: std::mem::take(&mut self.client_events) }
     }
 
     fn read_clock(&mut self) -> Now {
@@ -137,10 +153,14 @@ impl Daemon {
         self.clock.now()
     }
 
+    /// Runs the main loop until the daemon stops.
     pub fn run(&mut self, pulse: &mut Pulse) -> anyhow::Result<Exit> {
-        let mut stop_by: Option<Instant> = None;
-        let mut leave_by: Option<Instant> = None;
+        // A signal stops the daemon in three steps. A thread finds out whether the whole host shuts down (`goes_down`).
+        // If it does, the node may first leave the cluster, until `leave_by`. Then the engine may finish its work,
+        // until `stop_by`.
         let mut goes_down: Option<Receiver<Option<Duration>>> = None;
+        let mut leave_by: Option<Instant> = None;
+        let mut stop_by: Option<Instant> = None;
         let mut now = self.now();
         loop {
             self.work(now)?;
@@ -187,10 +207,10 @@ impl Daemon {
             }
             self.control.accept(found.accept)?;
             for id in readable {
-                self.control.read(id, &mut self.heard);
+                self.control.read(id, &mut self.client_events);
             }
             for id in writable.into_iter().chain(self.control.finished()) {
-                self.control.write(id, &mut self.heard);
+                self.control.write(id, &mut self.client_events);
             }
             if found.net {
                 self.wakeup.clear();
@@ -230,11 +250,11 @@ impl Daemon {
             self.engine.change_leftovers(found);
         }
         self.note_survivors()?;
-        for heard in arrived.calls {
-            match heard {
-                Heard::Call { caller, call } => self.engine.step(now, Event::Call { caller, call }),
-                Heard::Closed { connection } => self.closed(now, connection),
-                Heard::Abandoned(holder) => self.abandoned.add(holder),
+        for event in arrived.calls {
+            match event {
+                ClientEvent::Call { caller, call } => self.engine.step(now, Event::Call { caller, call }),
+                ClientEvent::Closed { connection } => self.closed(now, connection),
+                ClientEvent::Abandoned(holder) => self.abandoned.add(holder),
             }
         }
         for connection in self.abandoned.take_ended() {
@@ -248,12 +268,14 @@ impl Daemon {
         self.engine.step(now, Event::Closed { connection });
     }
 
-    /// A daemon that ended during a stall would have no successor in time, so the host would be reset.
+    /// Whether the daemon must put off its end until a slow write has finished. The next daemon could not start in
+    /// time on such a disk, so the watchdog would reset the host.
     fn waits_for_disk(&self, now: Now) -> bool {
         self.engine.is_stalled(now) && !self.engine.is_silent() && !self.disk.is_failing()
     }
 
-    /// When the former run's last program has ended, this run greets anew. That cannot happen during a write.
+    /// Tells the engine which programs still use locks of the former run. When the last one has ended, the engine
+    /// changes its greeting. That must not happen during a write, so the news waits until all writes are durable.
     fn note_survivors(&mut self) -> anyhow::Result<()> {
         if self.engine.is_durable()
             && let Some(left) = self.survivors.try_iter().last()
@@ -355,7 +377,7 @@ impl Daemon {
                     if !may_retry {
                         return Err(error);
                     }
-                    self.unwritten = Some((write, now.ms + WRITE_RETRY_DELAY_MS));
+                    self.unwritten = Some(Unwritten { write, retry_at: now.ms + WRITE_RETRY_DELAY_MS });
                 }
                 Done::Identity(result) => {
                     result?;
@@ -373,8 +395,8 @@ impl Daemon {
 
     /// Does all the work that is due before the next event. `now` is the time at which the last events were read.
     fn work(&mut self, now: Now) -> anyhow::Result<()> {
-        if let Some((write, _)) = self.unwritten.take_if(|(_, retry_at)| now.ms >= *retry_at) {
-            self.writer.begin(Job::Log(write));
+        if let Some(unwritten) = self.unwritten.take_if(|unwritten| now.ms >= unwritten.retry_at) {
+            self.writer.begin(Job::Log(unwritten.write));
         }
         let write = self.engine.turn(now)?;
         self.perform()?;
@@ -389,7 +411,7 @@ impl Daemon {
         }
         if !self.net.is_settled() && now.ms >= self.listen_retry_at {
             self.listen_retry_at = now.ms + LISTEN_RETRY_DELAY_MS;
-            self.rewire()?;
+            self.update_sessions()?;
         }
         Ok(())
     }
@@ -397,13 +419,14 @@ impl Daemon {
     /// Renews the greeting and the list of sessions, once they are on the disk. Only then may a removed node learn that
     /// it was removed.
     fn greet(&mut self, now: Now) -> anyhow::Result<()> {
-        if !self.engine.is_durable() || self.next_wired.is_none() && now.ms < self.hello_at + HELLO_INTERVAL_MS {
+        let is_due = self.next_session_nodes.is_some() || now.ms >= self.hello_at + HELLO_INTERVAL_MS;
+        if !self.engine.is_durable() || !is_due {
             return Ok(());
         }
         self.hello_at = now.ms;
         self.net.set_hello(self.engine.hello());
-        let Some(nodes) = self.next_wired.take() else { return Ok(()) };
-        self.wired = nodes;
-        self.rewire()
+        let Some(nodes) = self.next_session_nodes.take() else { return Ok(()) };
+        self.session_nodes = nodes;
+        self.update_sessions()
     }
 }

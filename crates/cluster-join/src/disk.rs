@@ -16,21 +16,30 @@ use nix::sys::statvfs::statvfs;
 /// Says that a disk is nearly full.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shortage {
+    /// How much room is left, for people.
     what: String,
     /// The command that finds the largest users.
-    finds: &'static str,
+    du_command: &'static str,
 }
 
+/// What the daemon knows about the disk of its state directory.
 #[derive(Debug)]
 pub struct Disk {
     directory: PathBuf,
     /// The mount point of the disk, for the command that [`Self::notes`] suggests.
     root: PathBuf,
-    short: Option<Shortage>,
-    /// After a failed write: the error, and when the cluster last counted this host as a member. The daemon ends when
-    /// that time is too long ago.
-    stuck: Option<(String, u64)>,
+    shortage: Option<Shortage>,
+    /// Set from a failed write until the next successful one.
+    failure: Option<WriteFailure>,
+    /// The last write failed because the file system is mounted read-only.
     read_only: bool,
+}
+
+#[derive(Debug)]
+struct WriteFailure {
+    error: String,
+    /// The time from which the timeout of [`Disk::failed`] counts, in milliseconds.
+    since: u64,
 }
 
 /// Whether the disk is short of space or of inodes: less than a tenth is free, and also less than `few`. `few` is an
@@ -40,18 +49,19 @@ fn short_of(free: u64, all: u64, few: u64) -> bool {
 }
 
 impl Shortage {
-    /// Checks the free space on the disk of `directory`.
+    /// Checks the free space on the disk of `directory`. `None`: there is enough, or the disk cannot be asked.
     pub fn of(directory: &Path) -> Option<Self> {
         let disk = statvfs(directory).ok()?;
         let unit = disk.fragment_size();
         let free = disk.blocks_available() * unit;
         let all = disk.blocks() * unit;
         if short_of(free, all, 1 << 30) {
-            return Some(Self { what: format!("{} MiB of {} MiB are free", free >> 20, all >> 20), finds: "du -xah" });
+            let what = format!("{} MiB of {} MiB are free", free >> 20, all >> 20);
+            return Some(Self { what, du_command: "du -xah" });
         }
         let what = format!("it has room for only {} more files", disk.files_available());
         if short_of(disk.files_available(), disk.files(), 10_000) {
-            Some(Self { what, finds: "du -x --inodes" })
+            Some(Self { what, du_command: "du -x --inodes" })
         } else {
             None
         }
@@ -65,34 +75,35 @@ impl Disk {
         let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
         let own = device(&directory);
         let root = directory.ancestors().take_while(|path| device(path) == own).last().unwrap_or(&directory).into();
-        Self { directory, root, short: None, stuck: None, read_only: false }
+        Self { directory, root, shortage: None, failure: None, read_only: false }
     }
 
-    pub fn set_shortage(&mut self, short: Option<Shortage>) {
-        if self.short.is_none()
-            && let Some(Shortage { what, .. }) = &short
+    pub fn set_shortage(&mut self, shortage: Option<Shortage>) {
+        if self.shortage.is_none()
+            && let Some(Shortage { what, .. }) = &shortage
         {
             log(format_args!("{}: this directory's disk is nearly full: {what}", self.directory.display()));
         }
-        self.short = short;
+        self.shortage = shortage;
     }
 
     /// Whether the last write was refused.
     #[must_use]
     pub fn is_failing(&self) -> bool {
-        self.stuck.is_some()
+        self.failure.is_some()
     }
 
     /// Notes that a write has succeeded.
     pub fn written(&mut self) {
-        if self.stuck.is_some() {
-            self.stuck = None;
+        if self.failure.is_some() {
+            self.failure = None;
             log(format_args!("{}: can be written again", self.directory.display()));
         }
     }
 
-    /// Returns whether to retry a write that has failed. `is_bearable` says whether the cluster can bear that for long. If
-    /// it has not been able to for `timeout`, the daemon must exit, so that the other nodes can fence the host.
+    /// Returns whether to retry a write that has failed. `is_bearable` says whether the cluster works on while this
+    /// node cannot write. If that has been false for `timeout`, the daemon must exit, so that the others can fence the
+    /// host.
     pub fn failed(&mut self, error: &anyhow::Error, now: u64, is_bearable: bool, timeout: Duration) -> bool {
         let code = error.chain().find_map(|cause| cause.downcast_ref::<io::Error>()).and_then(io::Error::raw_os_error);
         if !matches!(code, Some(ENOSPC | EDQUOT | EROFS)) {
@@ -100,14 +111,14 @@ impl Disk {
         }
         self.read_only = code == Some(EROFS);
         let text = format!("{error:#}");
-        if self.stuck.is_none() {
+        if self.failure.is_none() {
             log(format_args!("{text}: this node does not vote until its log can be written; its locks stay"));
         }
-        let since = match self.stuck {
-            Some((_, since)) if !is_bearable => since,
+        let since = match &self.failure {
+            Some(failure) if !is_bearable => failure.since,
             _ => now,
         };
-        self.stuck = Some((text, since));
+        self.failure = Some(WriteFailure { error: text, since });
         now < since + ms(timeout)
     }
 
@@ -115,20 +126,20 @@ impl Disk {
     pub fn notes(&self) -> Vec<Note> {
         let name = self.directory.display();
         let root = self.root.display();
-        let (what, command) = match (&self.stuck, &self.short) {
-            (Some((why, _)), short) => {
-                let finds = short.as_ref().map_or("du -xah", |short| short.finds);
+        let (what, command) = match (&self.failure, &self.shortage) {
+            (Some(WriteFailure { error, .. }), shortage) => {
+                let du_command = shortage.as_ref().map_or("du -xah", |shortage| shortage.du_command);
                 let command = if self.read_only {
                     // The kernel may have found damage, which further writes would spread.
                     format!("dmesg | tail    # only if that shows no damage: mount -o remount,rw {root}")
                 } else {
-                    format!("{finds} {root} | sort -h | tail")
+                    format!("{du_command} {root} | sort -h | tail")
                 };
-                (format!("this node does not vote, because its log cannot be written: {why}"), command)
+                (format!("this node does not vote, because its log cannot be written: {error}"), command)
             }
-            (None, Some(Shortage { what, finds })) => (
+            (None, Some(Shortage { what, du_command })) => (
                 format!("the disk of {name} is nearly full: {what}; cluster-join itself has reserved space"),
-                format!("{finds} {root} | sort -h | tail"),
+                format!("{du_command} {root} | sort -h | tail"),
             ),
             (None, None) => return Vec::new(),
         };

@@ -1,4 +1,5 @@
-//! Finds out whether the whole host shuts down when this daemon is told to end.
+//! Finds out whether the whole host shuts down when this daemon is told to end. The other nodes need to know: after a
+//! mere restart of the daemon they wait for seconds before they fence the host, and after a shutdown for minutes.
 
 use std::mem::size_of;
 use std::path::Path;
@@ -43,11 +44,15 @@ fn halts(utmp: &[u8]) -> bool {
 fn systemd_stops() -> bool {
     let mut systemctl = Command::new("systemctl");
     systemctl.arg("is-system-running").stderr(Stdio::null());
-    matches!(child::output(&mut systemctl, 80, SYSTEMCTL_TIMEOUT), Ok(Some((_, state))) if state.trim_ascii() == b"stopping")
+    match child::output(&mut systemctl, 80, SYSTEMCTL_TIMEOUT) {
+        Ok(Some((_, state))) => state.trim_ascii() == b"stopping",
+        Ok(None) | Err(_) => false,
+    }
 }
 
-/// If the host shuts down, the answer is how long the daemon may take to leave the cluster. Without systemd, a shutdown is
-/// detected by the new runlevel in the utmp file. A thread asks, because systemctl comes from a disk that may stall.
+/// Starts a thread that sends one answer: how long the daemon may take to leave the cluster, or `None` if the host does
+/// not shut down. It takes a thread, because systemctl comes from a disk that may stall. Without systemd, a shutdown is
+/// detected by the new runlevel in the utmp file.
 pub fn find_out(waker: Arc<Waker>) -> Receiver<Option<Duration>> {
     let (sender, answer) = mpsc::channel();
     let ask = move || {

@@ -1,4 +1,5 @@
-//! The state directory: the files with the log, its snapshot, and the node's identity.
+//! Reads and writes the state directory, /var/lib/cluster. It has the files with the cluster's log, the log's snapshot,
+//! and this node's identity. `cluster_engine::log` defines their formats. This module makes each write durable.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{ErrorKind, Read};
@@ -35,6 +36,7 @@ const MAX_FILE: u64 = 1 << 30;
 pub struct Files {
     directory: PathBuf,
     log: File,
+    /// The number in the name of the log file. It grows each time the log is rewritten.
     number: u64,
     /// The position in the log at which the next batch is written.
     end: u64,
@@ -42,6 +44,7 @@ pub struct Files {
     initial_length: u64,
     /// The length of the disk space that is reserved for the log.
     slot: u64,
+    /// The index in the name of the snapshot file, if there is one.
     snapshot: Option<u64>,
     /// The lock that keeps other processes out of the directory while this process runs.
     _claim: Flock<File>,
@@ -154,8 +157,11 @@ impl Files {
     fn reserve(&mut self) {
         let at = |name: &str| self.directory.join(name);
         let logs = [at(&log_name(self.number)), at(NEXT_LOG)];
-        let snapshots =
-            [self.snapshot.map_or_else(|| at(SECOND_SNAPSHOT), |index| at(&snapshot_name(index))), at(NEXT_SNAPSHOT)];
+        let present_snapshot = match self.snapshot {
+            Some(index) => at(&snapshot_name(index)),
+            None => at(SECOND_SNAPSHOT),
+        };
+        let snapshots = [present_snapshot, at(NEXT_SNAPSHOT)];
         let length = |path: &PathBuf| fs::metadata(path).map_or(0, |metadata| metadata.len());
         self.slot = reserve::slot(&self.directory, logs.iter().chain(&snapshots).map(length).sum());
         let mut wanted = vec![(at(NEXT_IDENTITY), BLOCK), (at(NEXT_RESET), BLOCK)];
@@ -179,7 +185,7 @@ impl Files {
 
     /// Returns the size of the log's reserved space if the log has nearly filled it. The log must then be compacted.
     #[must_use]
-    pub fn is_long(&self) -> Option<u64> {
+    pub fn room_if_nearly_full(&self) -> Option<u64> {
         if self.end > self.slot / 4 * 3 && self.end > 2 * self.initial_length { Some(self.slot) } else { None }
     }
 
@@ -269,10 +275,10 @@ impl Files {
     }
 }
 
+/// Locks the state directory against other daemons.
 fn claim(directory: &Path) -> anyhow::Result<Flock<File>> {
     let path = directory.join("lock");
-    let file = reserve::open(&path).with_context(|| path.display().to_string())?;
-    let mut file = file;
+    let mut file = reserve::open(&path).with_context(|| path.display().to_string())?;
     let polling = Polling::new(LOCK_TIMEOUT, LOCK_TIMEOUT / 50);
     loop {
         file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
@@ -311,6 +317,7 @@ fn list(directory: &Path) -> anyhow::Result<(Vec<u64>, Vec<u64>)> {
     Ok((snapshots, logs))
 }
 
+/// The content of a file, or `None` if it does not exist.
 fn read(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
     let file = match File::open(path) {
         Ok(file) => file,
@@ -422,7 +429,7 @@ mod tests {
             let bytes = encode_snapshot(&snapshot(index)).unwrap();
             files.write(&Write::Replace { index, snapshot: bytes, log }).unwrap();
             let mut number = 1;
-            while files.is_long().is_none() {
+            while files.room_if_nearly_full().is_none() {
                 let mut batch = Vec::new();
                 for _ in 0..256 {
                     number += 1;

@@ -42,10 +42,12 @@ pub fn file(socket: &Path) -> PathBuf {
     name.into()
 }
 
+/// The open holders file. Each change appends a line to it.
 #[derive(Debug)]
 pub struct Holders {
     path: PathBuf,
     file: File,
+    /// The bytes that were appended since the file was last rewritten.
     length: u64,
     /// The programs that may have locks or keys, by connection.
     known: BTreeMap<u64, Holder>,
@@ -94,6 +96,8 @@ pub fn read(socket: &Path) -> io::Result<Vec<Holder>> {
 }
 
 impl Holders {
+    /// Starts a new file for the daemon that listens at `socket`. It lists only `former`, the result of [`read`].
+    ///
     /// # Errors
     /// The file cannot be written.
     pub fn open(socket: &Path, former: Vec<Holder>) -> io::Result<Self> {
@@ -197,8 +201,12 @@ fn other_end(stream: &impl AsFd) -> Option<u64> {
         // The kernel answers only about sockets in the network namespace of the thread that asks. A client may be in
         // another namespace.
         let network = nines_sys::proc::network_of(stream.as_fd()).ok()?;
-        let ask = move || setns(network, CloneFlags::CLONE_NEWNET).ok().and_then(|()| ask_for_peer(ours));
-        thread::Builder::new().name("network".into()).spawn(ask).ok()?.join().ok()?
+        let ask = move || {
+            setns(network, CloneFlags::CLONE_NEWNET).ok()?;
+            ask_for_peer(ours)
+        };
+        let thread = thread::Builder::new().name("network".into()).spawn(ask).ok()?;
+        thread.join().ok()?
     })
 }
 

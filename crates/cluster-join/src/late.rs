@@ -1,5 +1,5 @@
-//! Detects what a booting host still lacks, such as a disk or an address. The starting daemon waits for the missing
-//! item, and logs that once.
+//! Checks for things that the daemon needs, and that a booting host may get late: mounted disks, its address and its
+//! name. Each check returns the error [`NotYet`] while the thing is missing. `serve.rs` then waits and tries again.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -19,21 +19,29 @@ fn unescaped(field: &str) -> PathBuf {
 /// yet. Returns the directory and the disk's device.
 fn missing(path: &Path, fstab: &str, mountinfo: &str) -> Option<(PathBuf, String)> {
     let mounted: Vec<PathBuf> = mountinfo.lines().filter_map(|line| line.split(' ').nth(4)).map(unescaped).collect();
-    fstab.lines().filter(|line| !line.trim_start().starts_with('#')).find_map(|line| {
-        let [from, at, kind, options, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
-        let at = unescaped(at);
+    for line in fstab.lines().filter(|line| !line.trim_start().starts_with('#')) {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let [device, mount_point, kind, options, ..] = fields[..] else { continue };
+        let mount_point = unescaped(mount_point);
         let is_mounted_at_boot = kind != "swap" && !options.split(',').any(|option| option == "noauto");
-        let is_missing = is_mounted_at_boot && path.starts_with(&at) && !mounted.contains(&at);
-        if is_missing { Some((at, from.to_owned())) } else { None }
-    })
+        if is_mounted_at_boot && path.starts_with(&mount_point) && !mounted.contains(&mount_point) {
+            return Some((mount_point, device.to_owned()));
+        }
+    }
+    None
 }
 
 /// Follows the links in the part of `path` that exists. A link may lead to a disk that is mounted later.
 fn resolved(path: &Path) -> PathBuf {
     let target = fs::read_link(path).map(|target| path.parent().unwrap_or(Path::new("/")).join(target));
     let path = target.as_deref().unwrap_or(path);
-    let known = path.ancestors().find_map(|above| Some((above, fs::canonicalize(above).ok()?)));
-    known.map_or_else(|| path.into(), |(above, real)| real.join(path.strip_prefix(above).unwrap_or(Path::new(""))))
+    for ancestor in path.ancestors() {
+        if let Ok(real) = fs::canonicalize(ancestor) {
+            let rest = path.strip_prefix(ancestor).unwrap_or(Path::new(""));
+            return real.join(rest);
+        }
+    }
+    path.into()
 }
 
 /// Checks that the disk with `path` is mounted. If it is not, `path` leads into the empty directory at the mount point.
@@ -55,7 +63,8 @@ pub fn mounted(path: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Checks that this host has the address of its node's name, or that of its altname.
+/// Checks that this host has the address of its node's name, or that of its altname. `found` is the result of looking
+/// up these two names.
 ///
 /// # Errors
 /// [`NotYet`]: no interface has either address, or no name server answers. Any other error: the name does not exist.

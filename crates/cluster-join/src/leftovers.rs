@@ -104,7 +104,7 @@ pub fn watch(directory: PathBuf, waker: Arc<Waker>) -> io::Result<Receiver<Vec<S
 /// they are unknown. The daemon cannot wait for slow programs while the watchdog runs. It also need not wait if the
 /// cluster already knows this boot of the host.
 #[must_use]
-pub fn known_soon(changes: &Receiver<Vec<String>>, since: Instant) -> Vec<String> {
+pub fn wait_for_first_list(changes: &Receiver<Vec<String>>, since: Instant) -> Vec<String> {
     let left = (since + STARTUP_WAIT).saturating_duration_since(Instant::now());
     changes.recv_timeout(left).unwrap_or_else(|_| vec!["unknown leftovers (still looking for them)".into()])
 }

@@ -1,4 +1,5 @@
-//! Rate-limited logging: the same line is repeated at most once a minute.
+//! Rate-limited logging for the network threads, which would otherwise log each failed attempt to connect. The same
+//! line is repeated at most once a minute.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -42,7 +43,8 @@ impl Notices {
         let last = |texts: &[(String, Instant)]| texts.last().map(|(_, at)| *at);
         let is_fresh = |at: Option<Instant>| at.is_some_and(|at| now.duration_since(at) < Duration::from_secs(1));
         if !said.contains_key(key) && said.len() >= MAX_SUBJECTS {
-            match said.iter().map(|(key, texts)| (last(texts), key.clone())).min() {
+            let least_recent = said.iter().map(|(key, texts)| (last(texts), key.clone())).min();
+            match least_recent {
                 Some((at, oldest)) if !is_fresh(at) => {
                     said.remove(&oldest);
                 }

@@ -1,4 +1,5 @@
-//! Carries out the engine's actions, and reports the results to the engine.
+//! Carries out the engine's actions, and reports the results to the engine. The engine does no I/O: it returns an
+//! [`Action`] for each message to send, each file to write and each order to the watchdog.
 
 use std::path::Path;
 
@@ -83,7 +84,7 @@ impl Daemon {
                 Action::Reset(reset) => self.writer.begin(Job::Reset(reset)),
                 Action::Configuration { version, text } => self.file.store(version, text),
                 Action::Find(text) => self.file.find(text),
-                Action::Wire(nodes) => self.next_wired = Some(nodes),
+                Action::Wire(nodes) => self.next_session_nodes = Some(nodes),
                 Action::Stop => self.stop = true,
                 Action::Exit(why) => {
                     if self.engine.is_sealed()
@@ -124,7 +125,7 @@ impl Daemon {
                         }
                         self.known.insert(node, place);
                     }
-                    self.rewire()?;
+                    self.update_sessions()?;
                 }
             }
         }
@@ -142,12 +143,13 @@ impl Daemon {
                 has_changed |= place.try_next(ring);
             }
         }
-        if has_changed { self.rewire() } else { Ok(()) }
+        if has_changed { self.update_sessions() } else { Ok(()) }
     }
 
-    pub fn rewire(&mut self) -> anyhow::Result<()> {
+    /// Gives the engine and the network threads the present addresses of the nodes that this node has sessions with.
+    pub fn update_sessions(&mut self) -> anyhow::Result<()> {
         let Some(Place { choices: own, .. }) = self.known.get(&self.me).cloned() else { return Ok(()) };
-        let others = self.wired.iter().filter_map(|node| self.known.get(node).cloned()).collect();
+        let others = self.session_nodes.iter().filter_map(|node| self.known.get(node).cloned()).collect();
         let places = Places { own, others }.on_shared_networks();
         self.engine.set_addresses(places.addresses(self.me));
         self.net.set_places(places, self.times)

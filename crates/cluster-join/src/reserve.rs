@@ -62,7 +62,8 @@ pub fn keep(path: &Path, length: u64) -> io::Result<()> {
 /// Replaces or makes the whole file `path`. The content is written into the blocks of `spare`, a file in the same
 /// directory. The old file then becomes the spare file.
 pub fn replace(path: &Path, spare: &str, bytes: &[u8]) -> io::Result<()> {
-    let (spare, former) = (path.with_file_name(spare), path.with_file_name(format!("{spare}.former")));
+    let former = path.with_file_name(format!("{spare}.former"));
+    let spare = path.with_file_name(spare);
     // After a crash, `former` may be a hard link to `path`. Remove it: the current file must never become the spare.
     nines_sys::file::remove(&former)?;
     let file = open(&spare)?;

@@ -1,8 +1,9 @@
-//! Runs the hook that cuts this host off from the world, for `cluster-engine/src/engine/lease/seal.rs`.
+//! Runs the hook, the program that seals this host. A sealed host has blocked its own network traffic, so its watchdog
+//! need not reset it when it has lost the cluster. `cluster-engine/src/engine/lease/seal.rs` decides when to run it.
 //!
-//! A file beside the control socket is the hook's standard input. It is empty only while no part of a seal can be there,
-//! so the next run of the daemon knows. The daemon locks the file, and the hook's processes inherit that lock. So a new
-//! daemon waits for a hook that a killed daemon has left running.
+//! The hook reads its input, the facts, from a file beside the control socket. That file is empty only while the host
+//! is certainly not sealed, so it also tells the next run of the daemon. The daemon locks the file, and the hook's
+//! processes inherit that lock. So a new daemon waits for a hook that a killed daemon has left running.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{FileExt, PermissionsExt};
@@ -21,13 +22,16 @@ use nix::fcntl::{Flock, FlockArg};
 
 use crate::net::Waker;
 
-/// The most bytes of a refusal that are kept.
+/// The most bytes of the hook's error message that are kept.
 const MAX_REASON: usize = 300;
 
+/// Runs the hook in a thread, and receives its result.
 #[derive(Debug)]
 pub struct Hook {
     program: PathBuf,
+    /// The file that is the hook's standard input.
     facts: PathBuf,
+    /// The two ends of the channel for results. An error is a text for people.
     ends: Sender<Result<(), String>>,
     arrivals: Receiver<Result<(), String>>,
     waker: Arc<Waker>,
@@ -41,13 +45,14 @@ impl Hook {
         Self { program, facts: socket.with_extension("sealed"), ends, arrivals, waker }
     }
 
+    /// Whether a run of the daemon in this boot has begun to seal the host, and has not unsealed it.
     #[must_use]
     pub fn may_have_sealed(&self) -> bool {
         is_filled(&self.facts)
     }
 
     pub fn start(&self, call: SealCall) {
-        // A preparation leaves no part of a seal.
+        // `prepare` seals nothing. So it gets another file, and the file that marks the host as sealed stays empty.
         let facts = if call.verb == Verb::Prepare { self.facts.with_extension("facts") } else { self.facts.clone() };
         let program = self.program.clone();
         let ends = self.ends.clone();

@@ -99,6 +99,7 @@ fn has_address_here(node: &ClusterNode) -> bool {
 /// Calls [`host_as_configured`] again and again while the host is still booting. `None`: a signal told the daemon to
 /// stop.
 fn wait_for_host(args: &Args, signals: &SignalFd) -> anyhow::Result<Option<(Conf, ClusterNode)>> {
+    // Waits for the poll interval. Returns false if a signal tells the daemon to stop.
     let pause = || {
         poll(&mut [PollFd::new(signals.as_fd(), PollFlags::POLLIN)], PollTimeout::from(POLL_INTERVAL_MS))
             .context("poll")?;
@@ -195,8 +196,8 @@ impl Daemon {
         for what in wrong {
             log(format_args!("{what}"));
         }
-        let found = leftovers::known_soon(&leftovers, begun);
-        let survived = survivors::left_soon(&survivors, begun);
+        let found = leftovers::wait_for_first_list(&leftovers, begun);
+        let survived = survivors::wait_for_their_end(&survivors, begun);
 
         let boot = match &args.boot {
             Some(boot) => boot.clone(),
@@ -218,8 +219,8 @@ impl Daemon {
         let mut known: BTreeMap<NodeId, Place> =
             places.others.iter().map(|place| (place.node, place.clone())).collect();
         known.insert(me, Place::new(conf, me, places.own.clone()));
-        let wired: Vec<NodeId> = conf.nodes.iter().map(|node| node.id).filter(|node| *node != me).collect();
-        let has_all_addresses = wired.iter().all(|node| known.contains_key(node));
+        let session_nodes: Vec<NodeId> = conf.nodes.iter().map(|node| node.id).filter(|node| *node != me).collect();
+        let has_all_addresses = session_nodes.iter().all(|node| known.contains_key(node));
         let unresolved = if has_all_addresses { None } else { Some(conf.clone()) };
         let usual_key = if args.key.is_none() { Some(KEY.into()) } else { None };
         let file = ConfFile::start(&args.conf(), me, usual_key, unresolved).context("conf")?;
@@ -250,13 +251,13 @@ impl Daemon {
             clock,
             hello_at: now.ms,
             addresses_at: now.ms,
-            next_wired: None,
+            next_session_nodes: None,
             listen_retry_at: 0,
             agents,
             realtime,
             watchdog: None,
             armed: None,
-            heard: Vec::new(),
+            client_events: Vec::new(),
             hook,
             leftovers,
             survivors,
@@ -266,7 +267,7 @@ impl Daemon {
             file,
             me,
             known,
-            wired,
+            session_nodes,
             times,
             stop: false,
         })

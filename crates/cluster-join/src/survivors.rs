@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::os::fd::AsFd;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
@@ -35,36 +36,46 @@ fn started_under(process: &Process) -> Option<u64> {
     let environment = nines_sys::proc::environment(process.pid).ok()?;
     environment.split(|byte| *byte == 0).find_map(|variable| {
         let value = variable.strip_prefix(CONNECTION_VARIABLE.as_bytes())?.strip_prefix(b"=")?;
-        std::str::from_utf8(value).ok()?.parse().ok().filter(|number| *number != 0)
+        let inode: u64 = std::str::from_utf8(value).ok()?.parse().ok()?;
+        if inode == 0 { None } else { Some(inode) }
     })
 }
 
+/// Whether `holder` records this very process, and not an earlier one with the same pid.
+fn is_same_process(holder: &Holder, process: &Process) -> bool {
+    holder.pid == process.pid && holder.start == process.start
+}
+
+/// The inode number in the target of a link in `/proc/PID/fd`, if the descriptor is a socket.
+fn socket_inode(target: &Path) -> Option<u64> {
+    let number = target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?;
+    number.parse().ok()
+}
+
 /// Whether the process has the connection of one of `holders`, or was started under one of their locks.
-fn is_one_of(process: &Process, holders: &[Holder]) -> bool {
+fn uses_locks_of(process: &Process, holders: &[Holder]) -> bool {
     // The number is the inode of the client's socket. The kernel reuses a number only after four billion others. So it
     // cannot match a program of another cluster's daemon.
-    if started_under(process).is_some_and(|number| holders.iter().any(|holder| holder.socket == number)) {
+    let is_holders_socket = |inode: u64| holders.iter().any(|holder| holder.socket == inode);
+    if started_under(process).is_some_and(is_holders_socket) {
         return true;
     }
-    let itself = |holder: &&Holder| (holder.pid, holder.start) == (process.pid, process.start);
     let files = match fs::read_dir(format!("/proc/{}/fd", process.pid)) {
         Ok(files) => files,
         // The process has ended since it was listed.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return false,
-        Err(_) => return holders.iter().any(|holder| itself(&holder)),
+        Err(_) => return holders.iter().any(|holder| is_same_process(holder, process)),
     };
     // Without the number of its socket, there is no way to check whether the program still has its connection. So the
     // program counts as a holder for as long as it runs.
-    if holders.iter().filter(itself).any(|holder| holder.socket == 0) {
+    if holders.iter().any(|holder| is_same_process(holder, process) && holder.socket == 0) {
         return true;
     }
-    files.flatten().filter_map(|file| fs::read_link(file.path()).ok()).any(|target| {
-        let number = target.to_str().and_then(|name| name.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok());
-        number.is_some_and(|number: u64| holders.iter().any(|holder| holder.socket == number))
-    })
+    let mut targets = files.flatten().filter_map(|file| fs::read_link(file.path()).ok());
+    targets.any(|target| socket_inode(&target).is_some_and(is_holders_socket))
 }
 
-/// The processes that use the locks of `holders`: those that [`is_one_of`] finds, and all their descendants.
+/// The processes that use the locks of `holders`: those that [`uses_locks_of`] finds, and all their descendants.
 fn find(holders: &[Holder]) -> Vec<Process> {
     if holders.is_empty() {
         return Vec::new();
@@ -72,13 +83,16 @@ fn find(holders: &[Holder]) -> Vec<Process> {
     let myself = i32::try_from(std::process::id()).unwrap_or_default();
     let names = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = names.filter_map(|name| name.file_name().to_str()?.parse().ok());
-    let all: BTreeMap<i32, Process> = pids
-        .filter(|pid| *pid != myself && *pid != 1)
-        .filter_map(|pid| Some((pid, Process::read(pid)?)))
-        .filter(|(_, process)| !process.over)
-        .collect();
+    let mut all: BTreeMap<i32, Process> = BTreeMap::new();
+    for pid in pids.filter(|pid: &i32| *pid != myself && *pid != 1) {
+        if let Some(process) = Process::read(pid)
+            && !process.over
+        {
+            all.insert(pid, process);
+        }
+    }
     let mut found: BTreeSet<i32> =
-        all.values().filter(|process| is_one_of(process, holders)).map(|process| process.pid).collect();
+        all.values().filter(|process| uses_locks_of(process, holders)).map(|process| process.pid).collect();
     loop {
         let more: Vec<i32> = all
             .values()
@@ -139,7 +153,7 @@ pub fn watch(mut holders: Vec<Holder>, waker: Arc<Waker>) -> io::Result<Receiver
                 for process in &found {
                     // This process counts as a holder from now on. So the processes that it has started are found even
                     // after its own end.
-                    if !holders.iter().any(|holder| (holder.pid, holder.start) == (process.pid, process.start)) {
+                    if !holders.iter().any(|holder| is_same_process(holder, process)) {
                         holders.push(Holder { pid: process.pid, start: process.start, ..Holder::default() });
                     }
                     let result = kill(process);
@@ -173,7 +187,7 @@ fn poll_interval(waited: Duration) -> Duration {
 
 /// Waits until no surviving program is left, at most until [`STARTUP_WAIT`] after `since`. Returns those that still run.
 #[must_use]
-pub fn left_soon(changes: &Receiver<Vec<Survivor>>, since: Instant) -> Vec<Survivor> {
+pub fn wait_for_their_end(changes: &Receiver<Vec<Survivor>>, since: Instant) -> Vec<Survivor> {
     let mut left = vec![Survivor::Unknown];
     while !left.is_empty() {
         let wait = (since + STARTUP_WAIT).saturating_duration_since(Instant::now());
@@ -222,10 +236,10 @@ mod tests {
         let mut child = Command::new("sleep").arg("1000").spawn().unwrap();
         let holders = [holder(child.id())];
         let listed = Process::read(holders[0].pid).unwrap();
-        assert!(is_one_of(&listed, &holders));
+        assert!(uses_locks_of(&listed, &holders));
         child.kill().unwrap();
         child.wait().unwrap();
-        assert!(!is_one_of(&listed, &holders));
+        assert!(!uses_locks_of(&listed, &holders));
     }
 
     #[test]

@@ -42,12 +42,16 @@ struct Shared {
     changed: Condvar,
 }
 
+/// What the main loop tells the thread that feeds the device.
 #[derive(Debug, Clone, Copy)]
 struct Orders {
+    /// Feed the device until the daemon's clock shows this time.
     until_ms: u64,
+    /// Set when the thread has to end.
     end: Option<End>,
 }
 
+/// What the thread does with the device before it ends. Each has a method of [`Guard`] that explains it.
 #[derive(Debug, Clone, Copy)]
 enum End {
     Disarm,
@@ -85,7 +89,7 @@ impl Driver for File {
 
 /// Sets the timeout, and returns how long the device may go without being fed. That can be shorter than `wanted`, but
 /// never longer: the other nodes count this host as reset when its watchdog has not been fed for `wanted` seconds.
-fn agree(driver: &impl Driver, wanted: i32) -> anyhow::Result<i32> {
+fn negotiate_timeout(driver: &impl Driver, wanted: i32) -> anyhow::Result<i32> {
     // Some drivers only echo the requested timeout. So the real timeout is read back as well.
     let set = |seconds| match (driver.set(seconds), driver.timeout()) {
         (_, Ok(timeout)) if timeout > 0 => Ok(timeout),
@@ -116,7 +120,7 @@ fn prepare(file: &File, timeout: Duration) -> anyhow::Result<Duration> {
         options & device::MAGIC_CLOSE != 0,
         "the driver disarms this watchdog when cluster-join is killed (no magic close): use another driver"
     );
-    let real_timeout = agree(file, i32::try_from(timeout.as_secs())?)?;
+    let real_timeout = negotiate_timeout(file, i32::try_from(timeout.as_secs())?)?;
     Ok(Duration::from_secs(u64::try_from(real_timeout)?))
 }
 
@@ -230,13 +234,15 @@ fn shorten(driver: &impl Driver) {
     }
 }
 
-/// Sets a timeout of at most `left_ms`, if that is longer. So the reset comes a whole timeout before the others count on it.
+/// Raises the timeout to at most `left_ms`, the time for which the device might still have been fed. The reset then
+/// still comes a whole timeout before the other nodes count on it.
 fn lengthen(driver: &impl Driver, left_ms: u64) {
-    let (Ok(usual), Ok(longer)) = (driver.timeout(), i32::try_from(left_ms / 1000)) else { return };
+    let Ok(usual) = driver.timeout() else { return };
+    let Ok(longer) = i32::try_from(left_ms / 1000) else { return };
     if longer <= usual {
         return;
     }
-    let agreed = agree(driver, longer);
+    let agreed = negotiate_timeout(driver, longer);
     if !agreed.is_ok_and(|agreed| agreed >= usual) {
         let _ = driver.set(usual);
     }
@@ -255,6 +261,7 @@ fn feed_once(file: &mut Option<File>, path: &Path) -> io::Result<()> {
     device.write_all(&[0])
 }
 
+/// The loop of the thread: feeds the device once in each `period`, as long as the orders allow.
 fn feed(file: File, path: &Path, period: Duration, now_ms: impl Fn() -> u64, shared: &Shared) -> io::Result<()> {
     let mut file = Some(file);
     let mut was_fed = true;
@@ -344,7 +351,7 @@ mod tests {
     fn a_device_is_fed_by_its_own_time_which_is_never_longer_than_the_configured_one() {
         let agreed = |of, now, tells, early| {
             let fake = Fake { of, now: std::cell::Cell::new(now), tells, early };
-            agree(&fake, 60).map_err(|error| error.to_string())
+            negotiate_timeout(&fake, 60).map_err(|error| error.to_string())
         };
         assert_eq!(agreed(Some, 10, true, 0), Ok(60));
         assert_eq!(agreed(Some, 10, false, 0), Ok(60));

@@ -1,5 +1,5 @@
-//! The thread that does all I/O on the disk of the state directory, in the order of its jobs. The main loop never waits for
-//! it, so a slow disk costs no lease.
+//! The thread that does all I/O on the disk of the state directory, in the order of its jobs. The main loop never waits
+//! for it. So a slow disk does not stop the heartbeats, and this node stays a member.
 
 use std::io;
 use std::sync::Arc;
@@ -20,26 +20,31 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long an ending daemon waits for its last writes, such as the note about a reset.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Something to write.
 #[derive(Debug)]
 pub enum Job {
     Log(Write),
     Identity(Identity),
-    /// The note is only for the administrator, so this job has no answer.
+    /// Save the note about a coming reset by the watchdog, or remove it with `None`. The note is only for the
+    /// administrator, so this job has no answer.
     Reset(Option<Reset>),
 }
 
+/// A message of the thread to the main loop.
 #[derive(Debug)]
 pub enum Done {
     /// The write is durable. With `room`, the log has nearly filled that many bytes, and must be compacted.
     Log {
         room: Option<u64>,
     },
+    /// The write to the log has failed. It is handed back, so that it can be tried again.
     Failed(Write, anyhow::Error),
     Identity(anyhow::Result<()>),
-    /// The disk has become nearly full, or has room again.
+    /// The disk has become nearly full, or has room again (`None`).
     Space(Option<Shortage>),
 }
 
+/// Gives the thread its jobs, and receives its results.
 #[derive(Debug)]
 pub struct Writer {
     /// `None` only while the writer is dropped.
@@ -101,10 +106,10 @@ fn run(mut files: Files, inbox: &Receiver<Job>, tell: impl Fn(Done)) {
             }
         }
         match inbox.recv_timeout(next_check.saturating_duration_since(Instant::now())) {
-            Ok(Job::Log(write)) => tell(match files.write(&write) {
-                Ok(()) => Done::Log { room: files.is_long() },
-                Err(error) => Done::Failed(write, error),
-            }),
+            Ok(Job::Log(write)) => match files.write(&write) {
+                Ok(()) => tell(Done::Log { room: files.room_if_nearly_full() }),
+                Err(error) => tell(Done::Failed(write, error)),
+            },
             Ok(Job::Identity(identity)) => {
                 let result = files.save_identity(&identity);
                 let has_failed = result.is_err();

@@ -1,4 +1,5 @@
-//! Explains why no session with a node opens, and suggests a command.
+//! Explains to an administrator why this node cannot connect to another node, and suggests a command. cluster-stat
+//! shows these explanations as notes.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -8,11 +9,12 @@ use nines_proto::ctl::{Member, MemberState, Note, NoteKind};
 
 use super::{Net, locked};
 
-/// Why the last attempt has failed.
+/// Why the last attempt to open a session has failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Why {
     /// The connection was not answered.
     Silent,
+    /// The connection was refused.
     NotListening,
     /// The connection was accepted, but no greeting came.
     Mute,
@@ -22,18 +24,25 @@ pub enum Why {
     Refused(String),
 }
 
+/// One end of a connection.
+#[derive(Clone, Copy)]
+struct Endpoint<'a> {
+    name: &'a str,
+    address: SocketAddr,
+}
+
 impl Net {
     /// A note for each node that has never joined, or that runs but cannot rejoin. `key` is the key file.
     pub fn absences(&self, me: &str, members: &[Member], key: &Path) -> Vec<Note> {
-        let own = locked(&self.shared.own)[0];
+        let own_address = locked(&self.shared.own)[0];
         let note = |member: &Member| {
             let node = NodeId(member.id);
             let is_reached = locked(&self.shared.sessions).reaches(node);
             if is_reached {
                 return None;
             }
-            let outlet = self.outlets.get(&(node, 0))?;
-            let why = outlet.why()?;
+            let dialer = self.dialers.get(&(node, 0))?;
+            let why = dialer.why()?;
             let start = match (member.state, &why) {
                 (MemberState::Absent, _) => "has not joined",
                 (MemberState::Lost | MemberState::Fenced | MemberState::Left, Why::Key | Why::Refused(_)) => {
@@ -41,7 +50,9 @@ impl Net {
                 }
                 _ => return None,
             };
-            let (what, command) = explain(&why, (me, own?), (&member.name, outlet.address), key);
+            let ours = Endpoint { name: me, address: own_address? };
+            let theirs = Endpoint { name: &member.name, address: dialer.address };
+            let (what, command) = explain(&why, ours, theirs, key);
             let note = Note::new(NoteKind::Network, format!("{} {start}: {what}", member.name)).about(&member.name);
             Some(Note { command, ..note })
         };
@@ -49,12 +60,13 @@ impl Net {
     }
 }
 
-fn explain(why: &Why, ours: (&str, SocketAddr), theirs: (&str, SocketAddr), key: &Path) -> (String, Option<String>) {
-    let (name, address) = theirs;
+/// Returns the explanation, and a command that helps if there is one.
+fn explain(why: &Why, ours: Endpoint<'_>, theirs: Endpoint<'_>, key: &Path) -> (String, Option<String>) {
+    let Endpoint { name, address } = theirs;
     let ip = address.ip();
     let port = address.port();
-    if ours.1.ip().is_loopback() != ip.is_loopback() {
-        let (name, address) = if ip.is_loopback() { theirs } else { ours };
+    if ours.address.ip().is_loopback() != ip.is_loopback() {
+        let Endpoint { name, address } = if ip.is_loopback() { theirs } else { ours };
         let ip = address.ip();
         let what =
             format!("{name} is {ip} on this host, where no other host is: give it its real address in /etc/hosts");

@@ -1,4 +1,5 @@
-//! Makes a greeting fit into the handshake of a session.
+//! Encodes the greeting, with which a node introduces itself when a session opens. It travels in the session's
+//! handshake, which has room for only [`MAX_HELLO`] bytes.
 
 use cluster_engine::peer::Hello;
 use nines_proto::session::MAX_HELLO;

@@ -1,4 +1,5 @@
-//! Sessions that other nodes open to this one.
+//! Accepts the sessions that other nodes open to this one. Each connection gets a thread, which does the handshake and
+//! then reads messages. Anybody can connect, so the number of unfinished handshakes is limited.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,7 +15,7 @@ use socket2::{Domain, SockRef, Socket, Type};
 
 use super::queue::queue;
 use super::reader::read_all;
-use super::sessions::{At, Session};
+use super::sessions::{Session, Slot};
 use super::{SEGMENT, Shared, locked};
 use crate::count::Cause;
 
@@ -26,10 +27,12 @@ const MAX_STRANGERS: usize = 32;
 /// The most connections that the kernel keeps for this node until they are accepted.
 const BACKLOG: i32 = 1024;
 
-/// Connections that have not sent a valid greeting yet, oldest first. The key is the source address if that belongs to
-/// a node, and `None` for all other addresses.
+/// Connections that have not sent a valid greeting yet, oldest first, each with its number. The key is their class: the
+/// source address if that belongs to a node, and `None` for all other addresses.
 #[derive(Debug, Default)]
-pub struct Handshakes(BTreeMap<Option<IpAddr>, Vec<(u64, TcpStream)>>);
+pub struct Handshakes {
+    by_class: BTreeMap<Option<IpAddr>, Vec<(u64, TcpStream)>>,
+}
 
 /// A listening socket and its thread. Dropping this ends the thread.
 #[derive(Debug)]
@@ -39,9 +42,10 @@ pub struct Listening {
 }
 
 impl Listening {
-    /// Listens at `address`. If `later` is true, the host need not have the address yet (`IP_FREEBIND`).
-    pub fn start(address: SocketAddr, ring: usize, later: bool, shared: &Arc<Shared>) -> io::Result<Self> {
-        let socket = Arc::new(listen(address, later)?);
+    /// Listens at `address`, on the network `ring`. With `freebind`, the host need not have the address yet
+    /// (`IP_FREEBIND`).
+    pub fn start(address: SocketAddr, ring: usize, freebind: bool, shared: &Arc<Shared>) -> io::Result<Self> {
+        let socket = Arc::new(listen(address, freebind)?);
         let ended = Arc::new(AtomicBool::new(false));
         let this = Self { socket: Arc::clone(&socket), ended: Arc::clone(&ended) };
         let shared = Arc::clone(shared);
@@ -50,7 +54,8 @@ impl Listening {
             while !ended.load(Ordering::Acquire) {
                 match socket.accept() {
                     Ok((stream, from)) => {
-                        // The caller gets no answer. It would take a closed connection for a wrong key.
+                        // While this host must seem dead, the caller gets no answer. The connection stays open, because
+                        // the caller would take a closed one for a wrong key.
                         while shared.is_silent() {
                             if ended.load(Ordering::Acquire) {
                                 return;
@@ -80,11 +85,11 @@ impl Drop for Listening {
     }
 }
 
-fn listen(own: SocketAddr, later: bool) -> io::Result<TcpListener> {
+fn listen(own: SocketAddr, freebind: bool) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(own), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
     socket.set_tcp_mss(SEGMENT)?;
-    if later {
+    if freebind {
         match own {
             SocketAddr::V4(_) => socket.set_freebind_v4(true)?,
             SocketAddr::V6(_) => socket.set_freebind_v6(true)?,
@@ -95,6 +100,7 @@ fn listen(own: SocketAddr, later: bool) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
+/// Starts the thread for a new connection, within the limits for unfinished handshakes.
 fn admit(stream: TcpStream, from: SocketAddr, ring: usize, shared: &Arc<Shared>) {
     let what = from.ip().to_string();
     let class = if shared.is_known(from.ip()) { Some(from.ip()) } else { None };
@@ -104,7 +110,7 @@ fn admit(stream: TcpStream, from: SocketAddr, ring: usize, shared: &Arc<Shared>)
         return shared.notices.say_of_stranger(&what, "connection refused: no file descriptor is left");
     };
     let mut handshakes = locked(&shared.handshakes);
-    let waiting = handshakes.0.entry(class).or_default();
+    let waiting = handshakes.by_class.entry(class).or_default();
     if waiting.len() >= most {
         shared.counters.add(Cause::Crowd);
         shared.notices.say_of_stranger(&what, "connections closed: too many have sent no valid greeting");
@@ -128,10 +134,10 @@ fn admit(stream: TcpStream, from: SocketAddr, ring: usize, shared: &Arc<Shared>)
 /// Removes a connection from the pending handshakes, after its greeting has succeeded or failed.
 fn leave(handshakes: &Mutex<Handshakes>, class: Option<IpAddr>, id: u64) {
     let mut handshakes = locked(handshakes);
-    if let Some(waiting) = handshakes.0.get_mut(&class) {
+    if let Some(waiting) = handshakes.by_class.get_mut(&class) {
         waiting.retain(|(other, _)| *other != id);
         if waiting.is_empty() {
-            handshakes.0.remove(&class);
+            handshakes.by_class.remove(&class);
         }
     }
 }
@@ -145,20 +151,20 @@ fn serve(stream: TcpStream, from: SocketAddr, ring: usize, link: u64, class: Opt
         Ok(None) => return,
         Err(error) => return shared.notices.say_of_stranger(&from.ip().to_string(), &format!("{error:#}")),
     };
-    let at = At { node: hello.node, ring, ours: false };
-    if let Err(error) = register(session.sender, session.key, at, link, &hello, began, shared) {
+    let slot = Slot { node: hello.node, ring, ours: false };
+    if let Err(error) = register(session.sender, session.key, slot, link, &hello, began, shared) {
         return shared.notices.say(&shared.name(hello.node), &format!("{error:#}"));
     }
     shared.notices.forget(&from.ip().to_string());
     shared.run_realtime();
-    read_all(session.receiver, at, link, hello, from.ip(), shared);
+    read_all(session.receiver, slot, link, hello, from.ip(), shared);
 }
 
 /// Adds a session to the open ones. Starts a thread that sends over it.
 fn register(
     mut sender: Sender,
     key: Key,
-    at: At,
+    slot: Slot,
     link: u64,
     hello: &Hello,
     began: u64,
@@ -175,7 +181,7 @@ fn register(
     }
     let keys = locked(&shared.keys).clone();
     let session = Session { link, incarnation: hello.incarnation, key, stream, queue };
-    sessions.opened(at, session, &keys, began)?;
+    sessions.opened(slot, session, &keys, began)?;
     drop(sessions);
     let threads = Arc::clone(shared);
     let send = move || {
@@ -186,12 +192,13 @@ fn register(
     };
 
     if let Err(error) = thread::Builder::new().name("peer-out".into()).spawn(send) {
-        locked(&shared.sessions).ended(at, link);
+        locked(&shared.sessions).ended(slot, link);
         return Err(error).context("cannot start the thread that sends to this node");
     }
     Ok(())
 }
 
+/// Does the handshake, and returns the session with the other node's greeting. `None`: a node has only probed the port.
 fn greet(stream: TcpStream, is_node: bool, shared: &Shared) -> anyhow::Result<Option<(session::Session, Hello)>> {
     shared.tune(&stream)?;
     // The nodes try each other's ports.

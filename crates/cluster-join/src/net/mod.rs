@@ -6,6 +6,9 @@
 //! Every message goes over all networks that are up. It has a number, by which the receiver recognises the second copy.
 //! Only a message as large as a snapshot goes over one network. So when a link is lost, nothing that goes over the
 //! other link is lost or delayed.
+//!
+//! A node has one or two networks. `ring` is the index of a network, as in corosync. A link is the way to one node
+//! over one network. Each session begins with an exchange of greetings ([`Hello`]), which say who the nodes are.
 
 mod absence;
 mod greeting;
@@ -42,7 +45,7 @@ use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use crate::count::{Cause, Counters};
 use crate::notice::Notices;
 use incoming::{Handshakes, Listening};
-use outgoing::Outlet;
+use outgoing::Dialer;
 pub use place::{Addresses, Choices, Place, Places, first, look_up, shared_addresses};
 use sessions::{Sent, Sessions};
 pub use wake::{Waker, Wakeup, pair as wake_pair};
@@ -72,10 +75,11 @@ pub struct Net {
     shared: Arc<Shared>,
     listening: [Option<Listening>; RINGS],
     /// The sockets at the further addresses that this node's names resolve to. `None`: the host lacks that address.
-    also: BTreeMap<SocketAddr, Option<Listening>>,
+    further_listeners: BTreeMap<SocketAddr, Option<Listening>>,
     /// The addresses at which this node should listen.
     wanted: Addresses,
-    outlets: BTreeMap<(NodeId, usize), Outlet>,
+    /// The sessions that this node opens, by node and network.
+    dialers: BTreeMap<(NodeId, usize), Dialer>,
     /// A random number for this run of the daemon. It tells the other nodes that message 1 of this run is not a copy of
     /// message 1 of the previous run.
     run: u64,
@@ -83,20 +87,24 @@ pub struct Net {
     numbers: BTreeMap<NodeId, u64>,
 }
 
+/// What the main loop shares with the threads of the sessions.
 #[derive(Debug)]
 struct Shared {
     keys: Mutex<Keyring>,
+    /// The addresses at which this node listens now.
     own: Mutex<Addresses>,
     token_ms: AtomicU64,
     silence_ms: AtomicU64,
     /// When the main loop last ran. `None`: the engine wants the other nodes to take this host for dead.
     alive_at: Mutex<Option<Instant>>,
     realtime: bool,
+    /// The other nodes and their addresses.
     places: Mutex<Vec<Place>>,
     hello: Mutex<Hello>,
     sessions: Mutex<Sessions>,
     arrivals: SyncSender<Event>,
     waker: Waker,
+    /// The number that the next session gets. The engine calls this number `link`.
     next_link: AtomicU64,
     handshakes: Mutex<Handshakes>,
     notices: Notices,
@@ -171,9 +179,9 @@ impl Net {
         let mut net = Self {
             shared,
             listening: [None, None],
-            also: BTreeMap::new(),
+            further_listeners: BTreeMap::new(),
             wanted: [None; RINGS],
-            outlets: BTreeMap::new(),
+            dialers: BTreeMap::new(),
             run: setup.run,
             numbers: BTreeMap::new(),
         };
@@ -192,7 +200,7 @@ impl Net {
         for (ring, addresses) in choices.iter().enumerate() {
             further.extend(addresses.iter().skip(1).map(|address| (ring, *address)));
         }
-        self.also.retain(|known, _| further.iter().any(|(_, address)| address == known));
+        self.further_listeners.retain(|known, _| further.iter().any(|(_, address)| address == known));
         self.wanted = first(&choices);
         self.shared.token_ms.store(ms(times.token), Ordering::Relaxed);
         self.shared.silence_ms.store(ms(times.silence), Ordering::Relaxed);
@@ -201,10 +209,11 @@ impl Net {
         *locked(&self.shared.own) = own;
         for (ring, address) in further {
             if !address.ip().is_loopback() {
-                self.also.entry(address).or_insert_with(|| Listening::start(address, ring, true, &self.shared).ok());
+                let listen = || Listening::start(address, ring, true, &self.shared).ok();
+                self.further_listeners.entry(address).or_insert_with(listen);
             }
         }
-        self.update_outlets(&own, &others)
+        self.update_dialers(&own, &others)
     }
 
     /// Listens at the addresses in `wanted`, as far as that is possible. Returns those at which this node listens now.
@@ -224,9 +233,9 @@ impl Net {
                 continue;
             }
             // The address may come up later if this host has two, or is moving to it.
-            let later = own[1].is_some() || before[ring].is_some();
+            let freebind = own[1].is_some() || before[ring].is_some();
             let listening = own[ring].map(|address| {
-                let listening = Listening::start(address, ring, later, &self.shared);
+                let listening = Listening::start(address, ring, freebind, &self.shared);
                 listening.with_context(|| format!("cannot listen on {address}"))
             });
             match listening.transpose() {
@@ -255,12 +264,12 @@ impl Net {
     }
 
     /// Ends the sessions that no longer fit these addresses, and opens the missing ones.
-    fn update_outlets(&mut self, own: &Addresses, others: &[Place]) -> anyhow::Result<()> {
+    fn update_dialers(&mut self, own: &Addresses, others: &[Place]) -> anyhow::Result<()> {
         let nodes: Vec<NodeId> = others.iter().map(|place| place.node).collect();
         *locked(&self.shared.places) = others.to_vec();
-        self.outlets.retain(|&(node, ring), outlet| {
+        self.dialers.retain(|&(node, ring), dialer| {
             let Some(place) = others.iter().find(|place| place.node == node) else { return false };
-            place.addresses[ring] == Some(outlet.address) && place.source(ring, own) == outlet.source
+            place.addresses[ring] == Some(dialer.address) && place.source(ring, own) == dialer.source
         });
         locked(&self.shared.sessions).keep_nodes(&nodes);
         self.numbers.retain(|node, _| nodes.contains(node));
@@ -268,11 +277,11 @@ impl Net {
         for place in others {
             for (ring, address) in place.addresses.into_iter().enumerate() {
                 let Some(address) = address else { continue };
-                if self.outlets.contains_key(&(place.node, ring)) {
+                if self.dialers.contains_key(&(place.node, ring)) {
                     continue;
                 }
-                let outlet = Outlet::start(place, ring, place.source(ring, own), address, &self.shared)?;
-                self.outlets.insert((place.node, ring), outlet);
+                let dialer = Dialer::start(place, ring, place.source(ring, own), address, &self.shared)?;
+                self.dialers.insert((place.node, ring), dialer);
             }
         }
         Ok(())
@@ -280,8 +289,8 @@ impl Net {
 
     /// The nodes and networks with which no session has opened for a second.
     pub fn failing(&self) -> Vec<(NodeId, usize)> {
-        let fails = |outlet: &Outlet| outlet.fails_for().is_some_and(|time| time >= Duration::from_secs(1));
-        self.outlets.iter().filter(|(_, outlet)| fails(outlet)).map(|(at, _)| *at).collect()
+        let fails = |dialer: &Dialer| dialer.fails_for().is_some_and(|time| time >= Duration::from_secs(1));
+        self.dialers.iter().filter(|(_, dialer)| fails(dialer)).map(|(at, _)| *at).collect()
     }
 
     /// Whether this node listens at all addresses in `wanted`.
@@ -317,15 +326,15 @@ impl Net {
     pub fn notes(&self) -> Vec<Note> {
         let own = *locked(&self.shared.own);
         let sessions = locked(&self.shared.sessions);
-        let one_way = |(node, ring): &(NodeId, usize), outlet: &Outlet| {
+        let one_way = |(node, ring): &(NodeId, usize), dialer: &Dialer| {
             // An `altnet` witness connects to this host's second address.
-            let ring = if outlet.source == own[1] && own[1].is_some() { 1 } else { *ring };
-            sessions.has_incoming(*node, ring) && outlet.fails_for().is_some_and(|time| time >= REPORT_AFTER)
+            let ring = if dialer.source == own[1] && own[1].is_some() { 1 } else { *ring };
+            sessions.has_incoming(*node, ring) && dialer.fails_for().is_some_and(|time| time >= REPORT_AFTER)
         };
-        let outlets = self.outlets.iter().filter(|(at, outlet)| one_way(at, outlet));
-        let notes = outlets.map(|((node, _), outlet)| {
+        let dialers = self.dialers.iter().filter(|(at, dialer)| one_way(at, dialer));
+        let notes = dialers.map(|((node, _), dialer)| {
             let name = self.shared.name(*node);
-            let address = outlet.address;
+            let address = dialer.address;
             let what = format!(
                 "{name}: no connection opens from here to {address}, so messages use the connection that {name} has \
                  opened: does its firewall accept TCP port {}?",
@@ -340,11 +349,11 @@ impl Net {
     /// Whether the only link to `node` uses this host's first address, although its packets leave over the second network.
     pub fn is_detour(&self, node: NodeId) -> bool {
         let [first, Some(second)] = *locked(&self.shared.own) else { return false };
-        let Some(outlet) = self.outlets.get(&(node, 0)) else { return false };
-        if self.outlets.contains_key(&(node, 1)) || outlet.source != first {
+        let Some(dialer) = self.dialers.get(&(node, 0)) else { return false };
+        if self.dialers.contains_key(&(node, 1)) || dialer.source != first {
             return false;
         }
-        source_for(outlet.address).is_some_and(|source| source.ip() == second.ip())
+        source_for(dialer.address).is_some_and(|source| source.ip() == second.ip())
     }
 
     /// Sets the greeting for new sessions.

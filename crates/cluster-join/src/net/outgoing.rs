@@ -1,5 +1,5 @@
 //! The session that this node opens to another node over one network. A thread reconnects whenever the session ends,
-//! until the [`Outlet`] is dropped.
+//! until the [`Dialer`] is dropped.
 
 use std::convert::Infallible;
 use std::io;
@@ -18,7 +18,7 @@ use socket2::{Domain, Socket, Type};
 use super::absence::Why;
 use super::queue::{Waiting, queue};
 use super::reader::read_all;
-use super::sessions::{At, Session};
+use super::sessions::{Session, Slot};
 use super::{Place, SEGMENT, Shared, locked};
 
 /// The timeout for one attempt to connect.
@@ -26,34 +26,50 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An outgoing session that this node keeps open. Dropping this ends the session and its thread.
 #[derive(Debug)]
-pub struct Outlet {
+pub struct Dialer {
+    /// This node's address for the connection.
     pub source: Option<SocketAddr>,
+    /// The other node's address.
     pub address: SocketAddr,
-    at: At,
+    slot: Slot,
+    /// Nothing is ever sent over this channel. The thread ends when it finds the sender dropped.
     wanted: Option<Sender<Infallible>>,
-    /// When the attempts to open the session began to fail, and why the last one failed. `None` if the session is open.
-    fails: Arc<Mutex<Option<(Instant, Why)>>>,
+    /// `None` if the session is open.
+    outage: Arc<Mutex<Option<Outage>>>,
     shared: Arc<Shared>,
 }
 
+/// A series of failed attempts to open the session.
+#[derive(Debug)]
+struct Outage {
+    since: Instant,
+    /// Why the last attempt failed.
+    why: Why,
+}
+
+/// The state of the thread behind a [`Dialer`].
 struct Outgoing {
-    at: At,
+    slot: Slot,
     name: String,
     source: Option<SocketAddr>,
     address: SocketAddr,
     wanted: Receiver<Infallible>,
-    fails: Arc<Mutex<Option<(Instant, Why)>>>,
+    outage: Arc<Mutex<Option<Outage>>>,
     shared: Arc<Shared>,
 }
 
+/// A session whose handshake has succeeded.
 struct Opened {
     session: session::Session,
+    /// The other node's greeting.
     hello: Hello,
+    /// The session's number.
     link: u64,
+    /// The messages to send.
     waiting: Waiting,
 }
 
-impl Outlet {
+impl Dialer {
     pub fn start(
         place: &Place,
         ring: usize,
@@ -62,32 +78,33 @@ impl Outlet {
         shared: &Arc<Shared>,
     ) -> anyhow::Result<Self> {
         let (keep, wanted) = channel();
-        let at = At { node: place.node, ring, ours: true };
-        let fails = Arc::default();
+        let slot = Slot { node: place.node, ring, ours: true };
+        let outage = Arc::default();
         let name = format!("node {}", place.name);
         let outgoing =
-            Outgoing { at, name, source, address, wanted, fails: Arc::clone(&fails), shared: Arc::clone(shared) };
+            Outgoing { slot, name, source, address, wanted, outage: Arc::clone(&outage), shared: Arc::clone(shared) };
         let name = format!("to-{}-{ring}", place.node);
         thread::Builder::new().name(name).spawn(move || outgoing.run()).context("thread")?;
-        Ok(Self { source, address, at, wanted: Some(keep), fails, shared: Arc::clone(shared) })
+        Ok(Self { source, address, slot, wanted: Some(keep), outage, shared: Arc::clone(shared) })
     }
 
     /// For how long the attempts to open the session have failed. `None` if it is open.
     pub fn fails_for(&self) -> Option<Duration> {
-        locked(&self.fails).as_ref().map(|(since, _)| since.elapsed())
+        locked(&self.outage).as_ref().map(|outage| outage.since.elapsed())
     }
 
+    /// Why the last attempt to open the session failed. `None` if it is open.
     pub fn why(&self) -> Option<Why> {
-        locked(&self.fails).as_ref().map(|(_, why)| why.clone())
+        locked(&self.outage).as_ref().map(|outage| outage.why.clone())
     }
 }
 
-impl Drop for Outlet {
+impl Drop for Dialer {
     fn drop(&mut self) {
         // The thread checks `wanted` after it has opened a session. So `wanted` has to be dropped before the session is
         // ended. In the other order, the thread could open a new session that nobody ends.
         self.wanted = None;
-        locked(&self.shared.sessions).end_ours(self.at.node, self.at.ring);
+        locked(&self.shared.sessions).end_ours(self.slot.node, self.slot.ring);
     }
 }
 
@@ -104,7 +121,7 @@ impl Outgoing {
             match self.dial() {
                 Ok(opened) => {
                     self.shared.notices.forget(&self.link());
-                    *locked(&self.fails) = None;
+                    *locked(&self.outage) = None;
                     if self.wait_if_wanted(Duration::ZERO)
                         && let Err(error) = self.serve(opened)
                     {
@@ -112,14 +129,15 @@ impl Outgoing {
                     }
                 }
                 Err(Failed { error, why }) => {
-                    let since = locked(&self.fails).as_ref().map_or(before, |(since, _)| *since);
-                    *locked(&self.fails) = Some((since, why));
+                    let since = locked(&self.outage).as_ref().map_or(before, |outage| outage.since);
+                    *locked(&self.outage) = Some(Outage { since, why });
                     self.complain(&format!("{error:#}"));
                 }
             }
             // After a session that worked, or an attempt that has waited in vain, the next one begins at once.
-            let lasted = before.elapsed() > self.shared.retry_delay();
-            if !self.wait_if_wanted(if lasted { Duration::ZERO } else { self.shared.retry_delay() }) {
+            let has_lasted = before.elapsed() > self.shared.retry_delay();
+            let pause = if has_lasted { Duration::ZERO } else { self.shared.retry_delay() };
+            if !self.wait_if_wanted(pause) {
                 return;
             }
         }
@@ -130,19 +148,19 @@ impl Outgoing {
         let Opened { session, hello, link, waiting } = opened;
         let mut sender = session.sender;
         let receiver = session.receiver;
-        let at = self.at;
+        let slot = self.slot;
         // No read timeout: the other node may send over another session, so this session may stay silent.
         receiver.stream().set_read_timeout(None)?;
         let shared = Arc::clone(&self.shared);
         let from = self.address.ip();
         let read = move || {
             shared.run_realtime();
-            read_all(receiver, at, link, hello, from, &shared);
+            read_all(receiver, slot, link, hello, from, &shared);
         };
-        thread::Builder::new().name(format!("from-{}-{}", at.node, at.ring)).spawn(read)?;
+        thread::Builder::new().name(format!("from-{}-{}", slot.node, slot.ring)).spawn(read)?;
         let end = waiting.send_all(&mut sender, &self.shared);
         sender.close();
-        locked(&self.shared.sessions).ended(at, link);
+        locked(&self.shared.sessions).ended(slot, link);
         end
     }
 
@@ -154,7 +172,7 @@ impl Outgoing {
     /// Logs a problem with this link, but only if no other session with the node works. cluster-stat always shows how
     /// many links are up.
     fn complain(&self, what: &str) {
-        if !locked(&self.shared.sessions).reaches(self.at.node) {
+        if !locked(&self.shared.sessions).reaches(self.slot.node) {
             self.shared.notices.say_of(&self.link(), &self.name, what);
         }
     }
@@ -216,7 +234,7 @@ impl Outgoing {
             bail!("{address}: refused: it {conflict}");
         }
         let name = self.shared.name(theirs.node);
-        ensure!(theirs.node == self.at.node, "{address}: refused: this address belongs to another node, {name}");
+        ensure!(theirs.node == self.slot.node, "{address}: refused: this address belongs to another node, {name}");
         let stream = session.sender.stream().try_clone()?;
         let link = self.shared.next_link();
         let (queue, waiting) = queue();
@@ -224,7 +242,7 @@ impl Outgoing {
         let key = session.key.clone();
         let keys = locked(&self.shared.keys).clone();
         let open = Session { link, incarnation, key, stream, queue };
-        locked(&self.shared.sessions).opened(self.at, open, &keys, began).with_context(|| address.to_string())?;
+        locked(&self.shared.sessions).opened(self.slot, open, &keys, began).with_context(|| address.to_string())?;
         Ok(Opened { session, hello: theirs, link, waiting })
     }
 

@@ -1,4 +1,7 @@
-//! The addresses of nodes: one on the first network, and perhaps one on the second.
+//! Looks up the addresses of the nodes in cluster.conf, and chooses those that this node connects to.
+//!
+//! A node's `name` gives its address on the first network. Its `altname`, if it has one, gives that on the second.
+//! `ring` is the index of a network. A witness (a node that only votes) with `altnet` is on the second network only.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -41,18 +44,21 @@ pub struct Places {
     pub others: Vec<Place>,
 }
 
+/// The first address on each network.
 #[must_use]
 pub fn first(choices: &Choices) -> Addresses {
     choices.each_ref().map(|addresses| addresses.first().copied())
 }
 
-/// The addresses of `node` for the links of `me`. An `altnet` witness has its one link to the altnames.
+/// Looks up the addresses at which node `me` can reach `node`. If `me` is an `altnet` witness, the two networks change
+/// places: its only link counts as the first, and leads to the other node's altname.
 ///
 /// # Errors
 /// A name cannot be resolved.
 pub fn look_up(conf: &Conf, me: NodeId, node: &ClusterNode) -> anyhow::Result<Choices> {
     let [mut first, second] = node.resolve(conf.port)?;
-    if second.is_empty() || conf.node(me).is_none_or(|own| !own.altnet) {
+    let is_altnet = conf.node(me).is_some_and(|own| own.altnet);
+    if second.is_empty() || !is_altnet {
         return Ok([first, second]);
     }
     first.retain(|address| !second.contains(address));
@@ -160,7 +166,8 @@ impl Place {
     pub fn try_next(&mut self, ring: usize) -> bool {
         let choices = &self.choices[ring];
         let tried = self.addresses[ring];
-        let next = choices.iter().skip_while(|address| Some(**address) != tried).nth(1).or(choices.first());
+        let after_tried = choices.iter().skip_while(|address| Some(**address) != tried).nth(1);
+        let next = after_tried.or(choices.first());
         self.addresses[ring] = next.copied();
         self.addresses[ring] != tried
     }

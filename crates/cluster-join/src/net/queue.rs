@@ -1,4 +1,5 @@
-//! The messages that wait to be sent over one session, and the thread that sends them.
+//! The send queue of one session. The main loop puts messages in without blocking, and a thread sends them. So a slow
+//! or dead node cannot hold up the main loop.
 
 use std::io;
 use std::net::TcpStream;
@@ -61,9 +62,9 @@ impl Queue {
 impl Waiting {
     /// Sends what is queued, until the other end of the queue is dropped.
     ///
-    /// The main loop sends several messages per token time, unless it is held up, as by a slow watchdog driver or
-    /// a large snapshot. Meanwhile this thread repeats the last ping. That ping has an old stamp, so it extends no lease. It only
-    /// shows that this host is still running.
+    /// The main loop sends several messages within each token timeout, unless it is held up, as by a slow watchdog
+    /// driver or a large snapshot. Meanwhile this thread repeats the last ping, to show that this host is still
+    /// running. The repeated ping has an old time stamp, so it extends no lease.
     ///
     /// # Errors
     /// The session broke.
@@ -71,7 +72,8 @@ impl Waiting {
         let mut ping: Option<Arc<[u8]>> = None;
         let mut last_frame_at = Instant::now();
         loop {
-            let frame = match (self.take(shared, ping.is_some()), &ping) {
+            let next = self.take(shared, ping.is_some());
+            let frame = match (next, &ping) {
                 (Ok(frame), _) => {
                     last_frame_at = Instant::now();
                     if is_ping(&frame[HEADER..]) {

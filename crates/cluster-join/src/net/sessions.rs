@@ -14,18 +14,22 @@ use nines_sys::tcp::is_unanswered;
 use super::queue::Queue;
 use super::window::Window;
 
-/// Identifies a session with a node. At most one open session has a given `At`.
+/// Identifies a session with a node. At most one open session has a given `Slot`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct At {
+pub struct Slot {
     pub node: NodeId,
+    /// The network: 0 or 1.
     pub ring: usize,
     /// This node opened the session.
     pub ours: bool,
 }
 
+/// An open session, as far as the main loop needs it to send messages and to end it.
 #[derive(Debug)]
 pub struct Session {
+    /// The session's number. It tells this session from an earlier or later one in the same slot.
     pub link: u64,
+    /// The run of the other node's daemon.
     pub incarnation: Incarnation,
     pub key: Key,
     pub stream: TcpStream,
@@ -34,11 +38,12 @@ pub struct Session {
 
 #[derive(Debug, Default)]
 pub struct Sessions {
-    open: BTreeMap<At, Session>,
+    open: BTreeMap<Slot, Session>,
+    /// The messages that have arrived from each node.
     windows: BTreeMap<NodeId, Window>,
     /// Counts how often sessions were closed because this node's state or key changed. A session whose handshake began
     /// before the last increment is out of date too, and is refused.
-    ended: u64,
+    resets: u64,
 }
 
 /// The result of sending a message.
@@ -58,54 +63,55 @@ impl Session {
     }
 
     /// Whether the kernel at the other end acknowledges what is sent over the session.
-    fn carries(&self) -> bool {
+    fn is_acknowledged(&self) -> bool {
         !is_unanswered(&self.stream).unwrap_or(true)
     }
 }
 
 impl Sessions {
-    /// Adds a session. It replaces an earlier session with the same `at`, and all sessions with earlier runs of the
+    /// Adds a session. It replaces an earlier session with the same `slot`, and all sessions with earlier runs of the
     /// node. `keys` are the keys in force now. `began` is what [`Self::began`] returned before the greetings of this
     /// session.
     ///
     /// # Errors
     /// A later run of the node is connected, or the key or the greetings of the session are out of date.
-    pub fn opened(&mut self, at: At, new: Session, keys: &Keyring, began: u64) -> anyhow::Result<()> {
+    pub fn opened(&mut self, slot: Slot, new: Session, keys: &Keyring, began: u64) -> anyhow::Result<()> {
         ensure!(keys.keys().contains(&new.key), "refused: the key of this session has just been removed");
-        ensure!(began == self.ended, "this node's state or key has changed during the handshake: connecting again");
-        let later = self.with(at.node).find(|(_, other)| other.incarnation > new.incarnation);
+        ensure!(began == self.resets, "this node's state or key has changed during the handshake: connecting again");
+        let later = self.with(slot.node).find(|(_, other)| other.incarnation > new.incarnation);
         if let Some((_, later)) = later {
             anyhow::bail!("refused: a newer incarnation of that node ({}) is already connected", later.incarnation);
         }
         self.open.retain(|other, session| {
-            let over = *other == at || other.node == at.node && session.incarnation < new.incarnation;
-            if over {
+            let is_of_earlier_run = other.node == slot.node && session.incarnation < new.incarnation;
+            let is_replaced = *other == slot || is_of_earlier_run;
+            if is_replaced {
                 session.end();
             }
-            !over
+            !is_replaced
         });
-        self.open.insert(at, new);
+        self.open.insert(slot, new);
         Ok(())
     }
 
-    fn with(&self, node: NodeId) -> impl Iterator<Item = (&At, &Session)> {
-        self.open.iter().filter(move |(at, _)| at.node == node)
+    fn with(&self, node: NodeId) -> impl Iterator<Item = (&Slot, &Session)> {
+        self.open.iter().filter(move |(slot, _)| slot.node == node)
     }
 
     /// Whether the message with this `number` arrives for the first time. Also false if another session has replaced
     /// the session `link` over which it came.
-    pub fn fresh(&mut self, at: At, link: u64, run: u64, number: u64) -> bool {
-        let current = self.open.get(&at).is_some_and(|session| session.link == link);
+    pub fn record_if_new(&mut self, slot: Slot, link: u64, run: u64, number: u64) -> bool {
+        let current = self.open.get(&slot).is_some_and(|session| session.link == link);
         if !current {
             return false;
         }
-        self.windows.entry(at.node).or_default().fresh(run, number)
+        self.windows.entry(slot.node).or_default().record_if_new(run, number)
     }
 
     /// Removes a session that has ended. Returns false if it was replaced or removed before.
-    pub fn ended(&mut self, at: At, link: u64) -> bool {
-        let current = self.open.get(&at).is_some_and(|session| session.link == link);
-        if current && let Some(session) = self.open.remove(&at) {
+    pub fn ended(&mut self, slot: Slot, link: u64) -> bool {
+        let current = self.open.get(&slot).is_some_and(|session| session.link == link);
+        if current && let Some(session) = self.open.remove(&slot) {
             session.end();
         }
         current
@@ -113,14 +119,14 @@ impl Sessions {
 
     /// Ends the session that this node opened to `node` on the network `ring`, if there is one.
     pub fn end_ours(&mut self, node: NodeId, ring: usize) {
-        if let Some(session) = self.open.remove(&At { node, ring, ours: true }) {
+        if let Some(session) = self.open.remove(&Slot { node, ring, ours: true }) {
             session.end();
         }
     }
 
     /// Returns the value for the argument `began` of [`Self::opened`]. Call this before the greetings are exchanged.
     pub fn began(&self) -> u64 {
-        self.ended
+        self.resets
     }
 
     /// Whether any session can send messages to `node`.
@@ -130,7 +136,7 @@ impl Sessions {
 
     /// Whether `node` has opened a session on this network.
     pub fn has_incoming(&self, node: NodeId, ring: usize) -> bool {
-        self.open.contains_key(&At { node, ring, ours: false })
+        self.open.contains_key(&Slot { node, ring, ours: false })
     }
 
     /// Queues a frame on every network to `node`.
@@ -142,10 +148,10 @@ impl Sessions {
     pub fn send(&self, node: NodeId, frame: &Arc<[u8]>) -> Sent {
         let mut sent = Sent::Unreachable;
         for ring in 0..RINGS {
-            let ours = self.open.get(&At { node, ring, ours: true });
+            let ours = self.open.get(&Slot { node, ring, ours: true });
             let theirs = match ours {
-                Some(ours) if ours.carries() => None,
-                _ => self.open.get(&At { node, ring, ours: false }),
+                Some(ours) if ours.is_acknowledged() => None,
+                _ => self.open.get(&Slot { node, ring, ours: false }),
             };
             for session in ours.into_iter().chain(theirs) {
                 if session.queue.offer(frame) {
@@ -164,7 +170,7 @@ impl Sessions {
         if sessions.is_empty() {
             return Sent::Unreachable;
         }
-        sessions.sort_by_key(|(at, session)| (!session.carries(), at.ring, !at.ours));
+        sessions.sort_by_key(|(slot, session)| (!session.is_acknowledged(), slot.ring, !slot.ours));
         for (_, session) in sessions {
             if session.queue.offer(frame) {
                 return Sent::Queued;
@@ -174,14 +180,14 @@ impl Sessions {
     }
 
     pub fn end_all(&mut self) {
-        self.ended += 1;
+        self.resets += 1;
         self.open.values().for_each(Session::end);
     }
 
     /// Ends the sessions with nodes that are not in `nodes`.
     pub fn keep_nodes(&mut self, nodes: &[NodeId]) {
-        for (at, session) in &self.open {
-            if !nodes.contains(&at.node) {
+        for (slot, session) in &self.open {
+            if !nodes.contains(&slot.node) {
                 session.end();
             }
         }
@@ -191,9 +197,9 @@ impl Sessions {
     /// Ends the sessions that other nodes opened with a key that is no longer valid. Also ends the sessions that this
     /// node opened with any key but the main one. This node then opens them again with the main key.
     pub fn keep_keys(&mut self, keys: &Keyring) {
-        self.ended += 1;
-        for (at, session) in &self.open {
-            let is_valid = if at.ours { keys.is_main(&session.key) } else { keys.keys().contains(&session.key) };
+        self.resets += 1;
+        for (slot, session) in &self.open {
+            let is_valid = if slot.ours { keys.is_main(&session.key) } else { keys.keys().contains(&session.key) };
             if !is_valid {
                 session.end();
             }
@@ -227,8 +233,8 @@ mod tests {
         Keyring::from(Key::from_secret(b"new"))
     }
 
-    const OURS: At = At { node: NodeId(2), ring: 0, ours: true };
-    const THEIRS: At = At { node: NodeId(2), ring: 0, ours: false };
+    const OURS: Slot = Slot { node: NodeId(2), ring: 0, ours: true };
+    const THEIRS: Slot = Slot { node: NodeId(2), ring: 0, ours: false };
 
     #[test]
     fn a_session_whose_key_was_removed_in_the_meantime_is_refused() {
@@ -273,7 +279,7 @@ mod tests {
         let mut sessions = Sessions::default();
         sessions.opened(OURS, session(1, 1, b"new").0, &keys(), 0).unwrap();
         sessions.opened(THEIRS, session(2, 2, b"new").0, &keys(), 0).unwrap();
-        assert!(!sessions.fresh(OURS, 1, 9, 1) && sessions.fresh(THEIRS, 2, 9, 1));
+        assert!(!sessions.record_if_new(OURS, 1, 9, 1) && sessions.record_if_new(THEIRS, 2, 9, 1));
         let refused = sessions.opened(OURS, session(3, 1, b"new").0, &keys(), 0).unwrap_err();
         assert!(refused.to_string().contains("a newer incarnation"));
     }

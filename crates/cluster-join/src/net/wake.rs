@@ -1,4 +1,4 @@
-//! Wakes the main loop from its poll.
+//! Lets another thread wake the main loop from its poll(2), through an eventfd.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -8,22 +8,24 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
 #[derive(Debug)]
-struct Bell {
+struct Shared {
     event: EventFd,
+    /// Set while a wake-up is pending. Further wake-ups then need no system call.
     woken: AtomicBool,
 }
 
+/// The end for the threads that have news for the main loop.
 #[derive(Debug)]
-pub struct Waker(Arc<Bell>);
+pub struct Waker(Arc<Shared>);
 
 /// The end that the main loop polls.
 #[derive(Debug)]
-pub struct Wakeup(Arc<Bell>);
+pub struct Wakeup(Arc<Shared>);
 
 pub fn pair() -> io::Result<(Waker, Wakeup)> {
     let event = EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)?;
-    let bell = Arc::new(Bell { event, woken: AtomicBool::new(false) });
-    Ok((Waker(Arc::clone(&bell)), Wakeup(bell)))
+    let shared = Arc::new(Shared { event, woken: AtomicBool::new(false) });
+    Ok((Waker(Arc::clone(&shared)), Wakeup(shared)))
 }
 
 impl Waker {

@@ -13,6 +13,7 @@ const WORDS: usize = (WIDTH / 64) as usize;
 pub struct Window {
     run: u64,
     newest: u64,
+    /// A ring of [`WIDTH`] bits. A bit is set if the message with its number has arrived.
     seen: Box<[u64; WORDS]>,
 }
 
@@ -24,7 +25,7 @@ impl Default for Window {
 
 impl Window {
     /// Records message `number` of the run `run`. Returns false if it is a duplicate, or is older than the window.
-    pub fn fresh(&mut self, run: u64, number: u64) -> bool {
+    pub fn record_if_new(&mut self, run: u64, number: u64) -> bool {
         if run != self.run {
             *self = Self { run, ..Self::default() };
         }
@@ -44,6 +45,7 @@ impl Window {
         true
     }
 
+    /// The index of the word in `seen` that has the bit for `number`, and the mask of that bit.
     fn place(number: u64) -> (usize, u64) {
         // The result is less than `WORDS`, so the conversion does not fail.
         let word = usize::try_from(number % WIDTH / 64).unwrap_or_default();
@@ -75,18 +77,27 @@ mod tests {
     #[test]
     fn the_second_copy_of_a_message_is_none_and_a_late_one_is_taken_once() {
         let mut window = Window::default();
-        assert!([1, 2, 5].into_iter().all(|number| window.fresh(7, number)));
-        assert!([1, 2, 5].into_iter().all(|number| !window.fresh(7, number)));
-        assert!(window.fresh(7, 3) && !window.fresh(7, 3) && window.fresh(7, 4));
+        assert!([1, 2, 5].into_iter().all(|number| window.record_if_new(7, number)));
+        assert!([1, 2, 5].into_iter().all(|number| !window.record_if_new(7, number)));
+        assert!(window.record_if_new(7, 3) && !window.record_if_new(7, 3) && window.record_if_new(7, 4));
         // After a message with a much higher number, old messages cannot be distinguished from duplicates.
-        assert!(window.fresh(7, 5 + 3 * WIDTH) && !window.fresh(7, 6) && window.fresh(7, 6 + 2 * WIDTH));
-        assert!(window.fresh(7, u64::MAX) && !window.fresh(7, u64::MAX));
+        assert!(
+            window.record_if_new(7, 5 + 3 * WIDTH)
+                && !window.record_if_new(7, 6)
+                && window.record_if_new(7, 6 + 2 * WIDTH)
+        );
+        assert!(window.record_if_new(7, u64::MAX) && !window.record_if_new(7, u64::MAX));
     }
 
     #[test]
     fn a_daemon_that_started_again_counts_from_one() {
         let mut window = Window::default();
-        assert!(window.fresh(7, 1000) && window.fresh(8, 1) && !window.fresh(8, 1) && window.fresh(8, 2));
+        assert!(
+            window.record_if_new(7, 1000)
+                && window.record_if_new(8, 1)
+                && !window.record_if_new(8, 1)
+                && window.record_if_new(8, 2)
+        );
     }
 
     proptest! {
@@ -97,7 +108,7 @@ mod tests {
             let mut base = 1;
             for (offset, advance) in steps {
                 base += advance * 40;
-                prop_assert_eq!(window.fresh(1, base + offset), seen.insert(base + offset));
+                prop_assert_eq!(window.record_if_new(1, base + offset), seen.insert(base + offset));
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Finds out from /proc what a main loop does that has not turned for a while.
+//! Finds out from /proc what another daemon does whose main loop shows no progress. `hang.rs` needs that, because a
+//! daemon that only waits for a disk or a CPU must not be killed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,10 +11,12 @@ const STARVED_BELOW: u64 = 500_000_000;
 /// How deep the search for a waiting child process goes. xl starts scripts, which start programs.
 const GENERATIONS: usize = 4;
 
+/// What a daemon's main loop is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Activity {
-    /// The loop, another thread of the daemon, or a program that the loop has started.
+    /// Another thread of the daemon, or a program that the loop has started, or the loop itself, is in state D.
     WaitsForDisk,
+    /// The loop wants to run but hardly gets a CPU, or may be waiting for another thread that wants to run.
     WaitsForCpu,
     /// It has run since the last sample, or has started a program that has not ended.
     Busy,
@@ -21,6 +24,7 @@ pub enum Activity {
     Asleep,
 }
 
+/// Takes the samples of one daemon.
 #[derive(Debug, Default)]
 pub struct Observer {
     /// The nanoseconds that the loop's thread had run at the last sample.
@@ -28,11 +32,16 @@ pub struct Observer {
 }
 
 impl Observer {
+    /// Takes a sample. `beat` names the daemon's process, and the thread of its main loop.
     pub fn observe(&mut self, beat: Beat) -> Activity {
         let main = PathBuf::from(format!("/proc/{}/task/{}", beat.process, beat.thread));
         let run_time = run_time(&main);
         let before = std::mem::replace(&mut self.run_time, run_time);
-        let has_run_for = run_time.zip(before).and_then(|(now, before)| now.checked_sub(before));
+        // The CPU time since the last sample, if both samples have one.
+        let has_run_for = match (run_time, before) {
+            (Some(now), Some(before)) => now.checked_sub(before),
+            _ => None,
+        };
         let own_state = state(&main);
         let children = descendants(&main, GENERATIONS);
         let others: Vec<_> = threads(beat.process).iter().chain(&children).filter_map(|task| state(task)).collect();

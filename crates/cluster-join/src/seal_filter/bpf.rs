@@ -18,7 +18,8 @@ pub const RETURN: u16 = 0x06;
 pub struct Instruction {
     pub code: u16,
     /// How many instructions a comparison skips if it is true, and if it is false.
-    pub skips: (u8, u8),
+    pub skip_if_true: u8,
+    pub skip_if_false: u8,
     pub value: u32,
 }
 
@@ -35,7 +36,7 @@ impl<Label: Copy + Ord> Program<Label> {
     }
 
     pub fn add(&mut self, code: u16, value: u32) -> &mut Self {
-        self.instructions.push(Instruction { code, skips: (0, 0), value });
+        self.instructions.push(Instruction { code, skip_if_true: 0, skip_if_false: 0, value });
         self
     }
 
@@ -46,20 +47,20 @@ impl<Label: Copy + Ord> Program<Label> {
 
     /// Jumps if the loaded value is `value`.
     pub fn when(&mut self, value: u32, to: Label) -> &mut Self {
-        self.instructions.push(Instruction { code: IF_EQUAL, skips: (0, 1), value });
+        self.instructions.push(Instruction { code: IF_EQUAL, skip_if_true: 0, skip_if_false: 1, value });
         self.jump(to)
     }
 
     /// Jumps if the loaded value is not `value`.
     pub fn unless(&mut self, value: u32, to: Label) -> &mut Self {
-        self.instructions.push(Instruction { code: IF_EQUAL, skips: (1, 0), value });
+        self.instructions.push(Instruction { code: IF_EQUAL, skip_if_true: 1, skip_if_false: 0, value });
         self.jump(to)
     }
 
     /// Jumps if the frame has fewer bytes.
     pub fn when_shorter(&mut self, bytes: u32, to: Label) -> &mut Self {
         self.add(LOAD_LENGTH, 0);
-        self.instructions.push(Instruction { code: IF_AT_LEAST, skips: (1, 0), value: bytes });
+        self.instructions.push(Instruction { code: IF_AT_LEAST, skip_if_true: 1, skip_if_false: 0, value: bytes });
         self.jump(to)
     }
 
@@ -77,6 +78,9 @@ impl<Label> fmt::Display for Program<Label> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         assert!(self.open.is_empty(), "a jump has no label");
         write!(f, "{}", self.instructions.len())?;
-        self.instructions.iter().try_for_each(|it| write!(f, ",{} {} {} {}", it.code, it.skips.0, it.skips.1, it.value))
+        for Instruction { code, skip_if_true, skip_if_false, value } in &self.instructions {
+            write!(f, ",{code} {skip_if_true} {skip_if_false} {value}")?;
+        }
+        Ok(())
     }
 }

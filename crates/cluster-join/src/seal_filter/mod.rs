@@ -1,8 +1,11 @@
-//! The hidden verb `seal-filter ADDRESSES PORTS`, for `scripts/dist/seal`: prints the filters of a sealed host, first for
-//! outgoing frames, then for incoming ones. They pass only what domain 0 needs to become a member again, and ssh from outside.
+//! The hidden command `cluster-join seal-filter ADDRESSES PORTS`. The script `scripts/dist/seal` uses it to seal a host
+//! that has lost the cluster, which means to block its network traffic.
 //!
-//! The kernel has a VLAN's tag beside the frame at this point. A load past the frame's end would pass the frame, so its
-//! length is checked first.
+//! It prints two BPF programs for tc(8), first for outgoing Ethernet frames, then for incoming ones. They pass only
+//! what Xen's domain 0 needs to become a member again, and ssh from outside.
+//!
+//! The offsets ignore VLAN tags, because the kernel keeps the tag outside the frame when tc runs a filter. A load past
+//! the frame's end would pass the frame, so its length is checked first.
 
 mod bpf;
 #[cfg(test)]

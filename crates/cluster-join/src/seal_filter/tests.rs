@@ -20,12 +20,12 @@ fn passes(filter: &Program, frame: &[u8]) -> bool {
     let mut next = 0;
     let mut loaded = 0;
     loop {
-        let bpf::Instruction { code, skips, value } = filter.instructions[next];
+        let bpf::Instruction { code, skip_if_true, skip_if_false, value } = filter.instructions[next];
         let load = |length: usize| {
             let bytes = frame.get(value as usize..value as usize + length);
             bytes.expect("the kernel would pass this frame").iter().fold(0, |sum, byte| sum << 8 | u32::from(*byte))
         };
-        let skip = |is_true| usize::from(if is_true { skips.0 } else { skips.1 });
+        let skip = |is_true| usize::from(if is_true { skip_if_true } else { skip_if_false });
         next += 1;
         match code {
             LOAD_WORD => loaded = load(4),
