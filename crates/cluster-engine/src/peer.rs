@@ -1,4 +1,5 @@
-//! The protocol between nodes: a greeting when a session opens, then small binary messages.
+//! The protocol between nodes: a greeting in JSON when a session opens ([`Hello`]), then small binary messages
+//! ([`Peer`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,7 @@ pub const RINGS: usize = 2;
 /// The longest message, in bytes. A snapshot of the largest state fits.
 pub const MAX_MESSAGE: usize = 64 << 20;
 
-/// The largest number of leftovers (such as active volumes) in a greeting, and the longest name in bytes.
+/// The largest number of leftovers (see [`Hello::leftovers`]) in a greeting, and the longest name in bytes.
 pub const MAX_LEFTOVERS: usize = 16;
 pub const MAX_LEFTOVER: usize = 128;
 /// The largest number of nodes that a ping names.
@@ -58,7 +59,9 @@ pub struct Hello {
     /// The sender's release of fivenines.
     #[serde(default = "unnumbered")]
     pub version: String,
+    /// The boot id of the sender's host.
     pub boot: String,
+    /// The random name of the sender's log on disk.
     pub store: String,
     /// Descriptions of things on the sender's host that only a member may have, such as active volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -193,7 +196,7 @@ impl Hello {
             return theirs.incarnation != self.incarnation || theirs.store != self.store || theirs.boot != self.boot;
         }
         let both_have_logs = self.last > 0 && theirs.last > 0;
-        both_have_logs && !self.began_like(theirs) || self.both_went_alone(theirs)
+        (both_have_logs && !self.began_like(theirs)) || self.both_went_alone(theirs)
     }
 
     /// Whether both logs began, or would begin, with the same nodes.
@@ -350,8 +353,9 @@ impl Peer {
 
 fn check(message: &Message, from: NodeId, to: NodeId) -> anyhow::Result<()> {
     use MessageType as T;
-    let way = (NodeId(message.from), NodeId(message.to));
-    ensure!(way == (from, to), "misaddressed Raft message, from node {} to node {}", way.0, way.1);
+    let sender = NodeId(message.from);
+    let receiver = NodeId(message.to);
+    ensure!(sender == from && receiver == to, "misaddressed Raft message, from node {sender} to node {receiver}");
     let kind = message.get_msg_type();
     match kind {
         T::MsgPropose => ensure!(!message.entries.is_empty(), "malformed Raft message: empty proposal"),
@@ -387,7 +391,7 @@ fn check(message: &Message, from: NodeId, to: NodeId) -> anyhow::Result<()> {
     if kind == T::MsgSnapshot {
         let metadata = message.get_snapshot().get_metadata();
         ensure!(metadata.index > 0 && metadata.term > 0, "malformed Raft message: empty snapshot");
-        ensure!(plausible(metadata.get_conf_state()), "malformed Raft message: snapshot with invalid voters");
+        ensure!(is_valid_conf_state(metadata.get_conf_state()), "malformed Raft message: snapshot with invalid voters");
     }
     Ok(())
 }
@@ -404,18 +408,15 @@ fn check_voters_change(data: &[u8]) -> anyhow::Result<()> {
 
 /// Whether these voters and learners are a valid combination. The raft library panics on an invalid one.
 #[must_use]
-pub fn plausible(state: &ConfState) -> bool {
+pub fn is_valid_conf_state(state: &ConfState) -> bool {
     let distinct = |ids: &[u64]| {
         let set: BTreeSet<u64> = ids.iter().copied().collect();
         if set.len() == ids.len() && !set.contains(&0) { Some(set) } else { None }
     };
-    let sets = (
-        distinct(&state.voters),
-        distinct(&state.learners),
-        distinct(&state.voters_outgoing),
-        distinct(&state.learners_next),
-    );
-    let (Some(voters), Some(learners), Some(outgoing), Some(next)) = sets else { return false };
+    let Some(voters) = distinct(&state.voters) else { return false };
+    let Some(learners) = distinct(&state.learners) else { return false };
+    let Some(outgoing) = distinct(&state.voters_outgoing) else { return false };
+    let Some(next) = distinct(&state.learners_next) else { return false };
     !voters.is_empty()
         && voters.len() + learners.len() + outgoing.len() <= 3 * MAX_NODES
         && learners.is_disjoint(&voters)
@@ -585,7 +586,7 @@ mod tests {
             ..ConfState::default()
         };
         for good in [state(&[1], &[2], &[], &[]), state(&[1, 2], &[5], &[1, 3], &[3])] {
-            assert!(plausible(&good), "{good:?}");
+            assert!(is_valid_conf_state(&good), "{good:?}");
         }
         for bad in [
             state(&[], &[1], &[], &[]),
@@ -596,7 +597,7 @@ mod tests {
             state(&[1, 0], &[], &[], &[]),
             ConfState { auto_leave: true, ..state(&[1], &[], &[], &[]) },
         ] {
-            assert!(!plausible(&bad), "{bad:?}");
+            assert!(!is_valid_conf_state(&bad), "{bad:?}");
         }
     }
 

@@ -1,4 +1,5 @@
-//! Applies log entries to the replicated state, and carries out their effects on this node.
+//! Applies committed log entries to the replicated state. Each command returns its [`Effect`]s, such as a granted lock
+//! or a lost node. This file carries them out on this node: it answers clients and logs messages.
 
 use nines_proto::ctl::{ErrorKind, Value};
 use raft::eraftpb::{Entry, EntryType};
@@ -56,7 +57,8 @@ impl Engine {
                 let name = self.view.conf.name_of(node);
                 let how = if restarted { "joined" } else { "is back" };
                 // At its start this node reads the old log again. Joins from that time are not reported.
-                if self.view.admitted() || node == self.view.me() && incarnation == self.view.run() {
+                let is_this_run = node == self.view.me() && incarnation == self.view.run();
+                if self.view.admitted() || is_this_run {
                     self.log(format!("node {name} {how} (incarnation {incarnation})"));
                 }
                 if node == self.view.me() {
@@ -90,11 +92,13 @@ impl Engine {
                     self.adopt_current(now);
                 }
             }
-            Effect::Taken { node, seq } if node == self.view.me() && self.view.listens() => self.calls.taken(now, seq),
-            Effect::Gap { node, wanted } if node == self.view.me() && self.view.listens() => {
+            Effect::Taken { node, seq } if node == self.view.me() && self.view.gets_decisions() => {
+                self.calls.taken(now, seq);
+            }
+            Effect::Gap { node, wanted } if node == self.view.me() && self.view.gets_decisions() => {
                 self.calls.resend(now, wanted);
             }
-            Effect::Decided(decided) if decided.call.node == self.view.me() && self.view.listens() => {
+            Effect::Decided(decided) if decided.call.node == self.view.me() && self.view.gets_decisions() => {
                 self.decided(now, decided.call.seq, decided.result);
             }
             Effect::Fence(news) => self.fence_news(now, &news),
@@ -102,10 +106,11 @@ impl Engine {
         }
     }
 
+    /// Handles the log's record that the run `incarnation` of this node has joined. That may be another run than this.
     pub(super) fn joined_myself(&mut self, now: Now, incarnation: Incarnation) {
         if !self.view.admitted() && incarnation >= self.view.run() {
             let store = self.view.member(self.view.me()).map(|member| member.store.clone());
-            self.known_as_later(incarnation, &store.unwrap_or_default());
+            self.handle_known_run(incarnation, &store.unwrap_or_default());
         } else if self.view.admitted() {
             self.view.was_admitted = true;
             self.adopt_current(now);
@@ -163,10 +168,17 @@ impl Engine {
     /// Acts on a change of the fencing records in the replicated state.
     fn fence_news(&mut self, now: Now, news: &News) {
         let me = self.view.me();
-        if matches!(news, News::Armed { node, .. } if *node != me || self.view.speaks_for_former()) {
+        // Only the watchdog of this very run is worth a message.
+        if let News::Armed { node, .. } = news
+            && (*node != me || self.view.acts_as_former_run())
+        {
             return;
         }
-        let is_worth_a_line = !matches!(news, News::Failed { attempts, .. } if !attempts.is_power_of_two());
+        // Failed attempts are logged less and less often.
+        let is_worth_a_line = match news {
+            News::Failed { attempts, .. } => attempts.is_power_of_two(),
+            _ => true,
+        };
         if self.view.admitted() && is_worth_a_line {
             self.log(self.view.news_line(news));
         }

@@ -1,4 +1,7 @@
-//! Puts a configuration in force on this node, and tells the other parts of the engine about it.
+//! Puts a version of cluster.conf in force on this node, and tells the other parts of the engine about it.
+//!
+//! The replicated log decides which version is in force. A node whose log is behind may also get that version directly
+//! from another node, because it may need the new addresses to catch up.
 
 use cluster_conf::{Conf, NodeId};
 
@@ -10,8 +13,9 @@ use crate::state::{Op, State};
 /// Whether the most recent configuration with exactly two nodes had `two_node="1"`.
 fn was_pair(state: &State) -> bool {
     let texts: Vec<&str> = state.configured.history().map(|conf| conf.text.as_str()).collect();
-    let mut former = texts.iter().rev().filter_map(|text| Conf::parse("cluster.conf", text).ok());
-    former.find(|conf| conf.nodes.len() == 2).is_some_and(|conf| conf.two_node)
+    let mut newest_first = texts.iter().rev().filter_map(|text| Conf::parse("cluster.conf", text).ok());
+    let last_with_two = newest_first.find(|conf| conf.nodes.len() == 2);
+    last_with_two.is_some_and(|conf| conf.two_node)
 }
 
 impl Engine {
@@ -27,8 +31,10 @@ impl Engine {
     /// Puts a configuration in force on this node. It comes from a committed log entry, or from another node.
     pub(super) fn adopt(&mut self, now: Now, version: u32, text: &str) {
         self.view.was_pair = was_pair(&self.view.state);
-        if version < self.membership.learned() || (text == self.view.conf.text && self.view.conf.version == version) {
-            return self.rewire(now);
+        let is_outdated = version < self.membership.learned();
+        let is_in_force = text == self.view.conf.text && self.view.conf.version == version;
+        if is_outdated || is_in_force {
+            return self.update_sessions(now);
         }
         let conf = match Conf::parse("cluster.conf", text) {
             Ok(conf) => conf,
@@ -45,7 +51,7 @@ impl Engine {
         if token_ms < self.view.token_ms {
             // The token time is now shorter. Nodes that still use the old token time may be silent for longer than the
             // new one allows. So the timeout of every present node starts again.
-            self.view.peers.count_anew(now, self.view.token_ms);
+            self.view.peers.restart_timeouts(now, self.view.token_ms);
             self.time.hurry(now.ms);
         }
 
@@ -55,7 +61,7 @@ impl Engine {
             self.out.push(Action::Find(text.to_owned()));
         }
 
-        // The device knows nothing of the grace, and must stay open while that changes.
+        // A change of `quorum_grace` alone does not count: the device does not know that setting, and must stay open.
         let device = |conf: &Conf| conf.watchdog.as_ref().map(|it| (it.device.clone(), it.timeout));
         let watchdog_changed = device(&self.view.conf) != device(&conf);
         self.view.conf = conf;
@@ -64,7 +70,7 @@ impl Engine {
         }
         self.set_priority();
         self.membership.adopted(&self.view, version);
-        self.rewire(now);
+        self.update_sessions(now);
     }
 
     /// Takes the configuration in force from a node whose log is ahead of this node's log.
@@ -90,7 +96,8 @@ impl Engine {
 
     /// Sends the configuration in force to `node`, if that node's `version` is older.
     pub(super) fn bring_up_to_date(&mut self, node: NodeId, version: u32) {
-        if let Some(current) = self.view.state.configured.current().filter(|current| current.version > version)
+        if let Some(current) = self.view.state.configured.current()
+            && current.version > version
             && let Ok(bytes) = Peer::Configuration(current.text.clone()).encode()
         {
             self.out.push(Action::Send { to: node, bytes });
@@ -98,8 +105,8 @@ impl Engine {
     }
 
     /// Opens and ends sessions, so that they match the configuration and the voters.
-    pub(super) fn rewire(&mut self, now: Now) {
-        let Some(nodes) = self.membership.rewire(&self.view) else { return };
+    pub(super) fn update_sessions(&mut self, now: Now) {
+        let Some(nodes) = self.membership.update_sessions(&self.view) else { return };
         let sessions = self.view.peers.follow(&nodes, now);
         self.out.push(Action::Wire(nodes));
         for (link, ring, hello) in sessions {

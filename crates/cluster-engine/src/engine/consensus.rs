@@ -1,5 +1,5 @@
 //! Wraps the raft library: queries, changes of the voters, and transfers of the leadership. The library identifies
-//! nodes by plain numbers. The functions here use [`NodeId`] instead.
+//! nodes by plain numbers. The functions here use [`NodeId`] instead. `View::raw` is the library's `RawNode`.
 
 use cluster_conf::NodeId;
 use protobuf::Message as _;
@@ -41,8 +41,8 @@ impl View {
 }
 
 impl Engine {
-    pub(super) fn transfer_leader(&mut self, heir: NodeId) {
-        self.view.raw.transfer_leader(heir.0);
+    pub(super) fn transfer_leader(&mut self, next_leader: NodeId) {
+        self.view.raw.transfer_leader(next_leader.0);
     }
 
     /// The next change of the voters to propose, if there is one. If another node is to lead, hands the leadership over
@@ -65,7 +65,7 @@ impl Engine {
             }
             // A leader that is to lose its vote leaves the changes of voters to the next leader. It makes them itself
             // only while no node can take over, because the changes may make a node able to lead.
-            if self.view.away(self.view.me()) {
+            if self.view.should_not_vote(self.view.me()) {
                 return None;
             }
         }
@@ -119,6 +119,6 @@ impl Engine {
         {
             self.view.state.apply(command, &mut Vec::new());
         }
-        self.rewire(now);
+        self.update_sessions(now);
     }
 }

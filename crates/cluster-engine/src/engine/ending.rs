@@ -19,7 +19,8 @@ const OWN_CONNECTION: u64 = 0;
 impl View {
     /// Whether the host of `node` has shut down in an orderly way.
     pub(crate) fn went_down(&self, node: NodeId) -> bool {
-        self.member(node).is_some_and(|member| member.restarts) && self.state.keys.get(&down_key(node)).is_some()
+        let has_announced_restart = self.member(node).is_some_and(|member| member.restarts);
+        has_announced_restart && self.state.keys.get(&down_key(node)).is_some()
     }
 }
 
@@ -29,19 +30,19 @@ impl Engine {
         self.view.stopping = true;
         self.calls.withdraw_requests(now);
         self.out.extend(self.calls.refuse_all("cluster-join is stopping"));
-        let needed = self.view.state.holds_anything(self.view.me()) || self.view.peer_of_pair().is_some();
-        if self.view.admitted() && !self.view.is_leaving() && needed {
+        let is_needed = self.view.state.holds_anything(self.view.me()) || self.view.peer_of_pair().is_some();
+        if self.view.admitted() && !self.view.is_leaving() && is_needed {
             // Announces the restart. Otherwise the host would be fenced, with all its domains, as soon as it is silent.
             // A node of a pair announces it even without locks or keys, because the other node needs its vote.
             self.calls.submit(now, Op::Restarts { name: self.view.name(), is_long: self.view.restarts_long() });
         }
         if self.view.leads()
-            && let Some(heir) = self.view.heir()
+            && let Some(next_leader) = self.view.best_next_leader()
         {
             // A leader accepts no proposals during a transfer of the leadership. So all waiting commands are proposed
             // first.
             self.propose(now);
-            self.transfer_leader(heir);
+            self.transfer_leader(next_leader);
         }
     }
 
@@ -52,7 +53,7 @@ impl Engine {
     /// when the whole site is switched on again.
     pub fn host_goes_down(&mut self, now: Now) -> bool {
         let pair = self.view.peer_of_pair().is_some();
-        if !self.view.admitted() || self.view.is_leaving() || self.blocked(now).is_some() {
+        if !self.view.admitted() || self.view.is_leaving() || self.why_blocked(now).is_some() {
             return false;
         }
         if pair && !self.view.state.holds_anything(self.view.me()) {
@@ -83,9 +84,9 @@ impl Engine {
         let wait = if self.view.voters().len() <= 2 { 5 * self.view.token_ms } else { 2 * self.view.token_ms };
         self.view.leaving = Some(now.ms + wait);
         if self.view.leads()
-            && let Some(heir) = self.view.heir()
+            && let Some(next_leader) = self.view.best_next_leader()
         {
-            self.transfer_leader(heir);
+            self.transfer_leader(next_leader);
         }
     }
 

@@ -1,4 +1,5 @@
-//! Calls about fencing: which ones are allowed, and which agents run for them.
+//! Handles the requests of `cluster-fence`: to fence a node, to acknowledge that it is off, to test its fence devices,
+//! and to unfence it. Checks whether each is allowed now, and then starts the agents or submits it to the log.
 
 use cluster_conf::job;
 use cluster_conf::{ClusterNode, NodeId};
@@ -17,7 +18,9 @@ const MAX_WHY: usize = 255;
 /// An administrator's statement that a run of a node has ended.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Acknowledgement {
+    /// The fencing that the administrator means.
     pub operation: OperationId,
+    /// The run that has ended.
     pub incarnation: Incarnation,
     /// The administrator also declares this node's log the newest.
     pub newest: bool,
@@ -30,8 +33,9 @@ impl View {
     }
 
     /// Why `node` must not be unfenced now. Programs from before its fencing may still run there, and would write to
-    /// the storage again. `devices` says whether the call would restore the node's access to the storage.
-    fn stays_shut_out(&self, now: Now, node: NodeId, devices: bool) -> Option<&'static str> {
+    /// the storage again. `has_devices` says whether the call would restore the node's access to the storage.
+    fn stays_shut_out(&self, now: Now, node: NodeId, has_devices: bool) -> Option<&'static str> {
+        // The node's present boot id. It is unknown while the node is silent.
         let boot = match self.peers.hello(node) {
             _ if node == self.me() => Some(&self.boot),
             Some(hello) if self.present(now, node) => Some(&hello.boot),
@@ -42,13 +46,15 @@ impl View {
                 "the node was fenced and has not rebooted since, so its programs would write again: reboot it",
             );
         }
+        if !has_devices {
+            return None;
+        }
         // If the node is heard with a new boot id, the boot that was to be fenced is over.
-        let waits = self.state.fencing.pending(node).is_some();
-        let same = |boot: &String| self.member(node).is_none_or(|member| member.boot == *boot);
+        let is_pending = self.state.fencing.pending(node).is_some();
+        let is_same_boot = |boot: &String| self.member(node).is_none_or(|member| member.boot == *boot);
         match boot {
-            _ if !devices => None,
-            None if waits => Some("the node waits to be fenced"),
-            Some(boot) if waits && same(boot) => Some("the node waits to be fenced"),
+            None if is_pending => Some("the node waits to be fenced"),
+            Some(boot) if is_pending && is_same_boot(boot) => Some("the node waits to be fenced"),
             None => Some("the node does not answer, so nobody knows what runs there: start cluster-join on it"),
             Some(_) => None,
         }
@@ -101,7 +107,7 @@ impl Engine {
         said: Acknowledgement,
     ) -> Result<Reply, Refused> {
         let node = self.named_node(caller, name)?.id;
-        if self.blocked(now).is_some()
+        if self.why_blocked(now).is_some()
             && let Some(reply) = self.pair.acknowledge(now, &self.view, caller, id, node, said)
         {
             return reply;

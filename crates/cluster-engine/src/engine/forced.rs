@@ -12,6 +12,8 @@
 //! 3. It becomes the leader.
 //! 4. It commits, before anything else, that it went on alone.
 //!
+//! The code calls such a step "forced". The epoch counts how often it has happened in this cluster.
+//!
 //! A node that starts without its peer cannot know whether the peer has gone on alone in the meantime. So it waits for
 //! the peer, or for an administrator.
 
@@ -77,14 +79,14 @@ impl Engine {
     /// Handles a greeting which shows that a node of the pair went on alone without this node. This node's later log
     /// entries are then not part of the cluster's log, so it drops its log. Returns true if the rest of the greeting
     /// does not matter.
-    pub(super) fn left_behind(&mut self, now: Now, hello: &Hello) -> bool {
+    pub(super) fn check_left_behind(&mut self, now: Now, hello: &Hello) -> bool {
         let node = hello.node;
         let (epoch, by) = hello.forced;
         // `by` can be this node itself, if it went on alone and has lost its log since.
         if epoch <= self.view.identity.forced.epoch {
             return false;
         }
-        if self.blank {
+        if self.has_empty_log {
             self.take_epoch(epoch, by);
             return false;
         }
@@ -104,7 +106,7 @@ impl Engine {
             self.out.push(Action::Exit(line));
             return true;
         }
-        let has_begun = self.begin_anew(now);
+        let has_begun = self.restart_with_empty_log(now);
         if !has_begun {
             self.out.push(Action::Exit(line));
         }

@@ -1,4 +1,4 @@
-//! Programs that still use their locks after the daemon was restarted. A run is the time between two such restarts.
+//! Keeps the locks of programs that outlive a restart of the daemon. A run is the time between two such restarts.
 //!
 //! When the new run joins, the cluster frees everything that connections of the former run held. So while a program
 //! still uses one of these locks, this daemon acts as the former run: the host stays a member, votes, and keeps its
@@ -68,26 +68,27 @@ impl Former {
         self.run
     }
 
-    /// The programs, as a greeting has them.
+    /// The programs as texts, for the greeting to other nodes.
     pub fn descriptions(&self) -> Vec<String> {
         descriptions(&self.programs)
     }
 }
 
 impl View {
-    pub(super) fn speaks_for_former(&self) -> bool {
+    /// Whether this daemon stands in for a former run.
+    pub(super) fn acts_as_former_run(&self) -> bool {
         self.former.run.is_some()
     }
 
     /// The offset that is added to the time stamps in pings. The former run used another clock, so an answer to one of
     /// its pings must not count now.
     pub(super) fn first_stamp(&self) -> u64 {
-        if self.speaks_for_former() { self.identity.incarnation.0 << 40 } else { 0 }
+        if self.acts_as_former_run() { self.identity.incarnation.0 << 40 } else { 0 }
     }
 
     /// The reason why this host's calls must wait, if programs of a former run still use locks.
     pub(super) fn former_reason(&self) -> Option<String> {
-        if !self.speaks_for_former() {
+        if !self.acts_as_former_run() {
             return None;
         }
         let who = Survivor::list(&self.former.programs);
@@ -104,14 +105,15 @@ impl View {
 
     /// Notes about programs on other hosts that still use locks of a former run.
     fn former_elsewhere(&self) -> Vec<Note> {
-        let programs = self.peers.nodes().filter_map(|node| Some((node, self.outliving(node)?)));
-        let note = |(node, who): (NodeId, String)| {
+        let mut notes = Vec::new();
+        for node in self.peers.nodes() {
+            let Some(who) = self.outliving(node) else { continue };
             let name = self.conf.name_of(node);
             let what = format!("{name}: {who} still uses locks of a former run of cluster-join");
             let command = format!("on {name}: cluster-stat");
-            Note::new(NoteKind::Programs, what).about(name).with(command)
-        };
-        programs.map(note).collect()
+            notes.push(Note::new(NoteKind::Programs, what).about(name).with(command));
+        }
+        notes
     }
 
     /// The programs of `node` that outlived a run of its daemon.
@@ -148,7 +150,7 @@ impl Engine {
     /// The serial number of the present greeting. A daemon that acts as a former run uses higher numbers than that run
     /// can have used.
     pub(super) fn greeting_number(&self) -> u64 {
-        if self.view.speaks_for_former() {
+        if self.view.acts_as_former_run() {
             (self.view.identity.incarnation.0 << 32) + self.greeting
         } else {
             self.greeting

@@ -1,5 +1,6 @@
-//! Before this host may hold a lock or a key, it needs access to the storage and an armed watchdog. Calls that arrive
-//! earlier (early calls) wait for both.
+//! Prepares this host for holding locks and keys. It needs access to the storage, which its unfence agents restore, and
+//! an armed watchdog, which resets it if it drops out of the cluster. Requests of clients that arrive before that are
+//! called early calls. They wait for both.
 
 use cluster_conf::job::End;
 use nines_proto::ctl::ErrorKind;
@@ -10,7 +11,9 @@ use crate::state::Op;
 impl Engine {
     /// Whether this host may be granted a lock or a key now.
     pub(super) fn may_hold_more(&self, now: Now) -> bool {
-        self.fencer.is_unfenced(&self.view) && self.leases.is_guarded(&self.view) && !self.view.is_contested(now)
+        self.fencer.is_unfenced(&self.view)
+            && self.leases.watchdog_permits_locks(&self.view)
+            && !self.view.is_contested(now)
     }
 
     /// Runs with every tick: starts this host's unfence agents if they are needed and due.
@@ -21,7 +24,7 @@ impl Engine {
         if self.fencer.has_access(&self.view) {
             return self.unfenced(now);
         }
-        if self.blocked(now).is_none() {
+        if self.why_blocked(now).is_none() {
             self.out.extend(self.fencer.unfence(now, &self.view));
         }
     }
@@ -48,14 +51,16 @@ impl Engine {
     /// nothing for a while.
     pub(super) fn watch_lease(&mut self, now: Now) {
         self.leases.note_leadership(now, &self.view);
-        let blocked = self.blocked(now);
+        let blocked = self.why_blocked(now);
         self.out.extend(self.leases.due(now, &self.view, blocked));
-        self.out.extend(self.leases.watch_seal(now, &self.view, self.pair.wants_to_fence(&self.view)));
-        self.stay_behind_seal();
+        let is_fencing = self.pair.wants_to_fence(&self.view);
+        self.out.extend(self.leases.watch_seal(now, &self.view, is_fencing));
+        self.forget_peer_if_sealed();
         if let Some(op) = self.leases.confirm_grace(now, &self.view, self.membership.file_version()) {
             self.calls.submit(now, op);
         }
-        if self.leases.may_disarm(now, &self.view, !self.calls.is_empty()) {
+        let calls_wait = !self.calls.is_empty();
+        if self.leases.may_disarm(now, &self.view, calls_wait) {
             // The watchdog is disarmed only after the log has recorded this host as not armed.
             let seq = self.calls.submit(now, Op::Armed { name: self.view.name(), armed: false });
             self.leases.disarm_after(seq);
@@ -64,11 +69,11 @@ impl Engine {
 
     pub(super) fn hook_ended(&mut self, now: Now, result: Result<(), String>) {
         self.out.extend(self.leases.hook_ended(now, &self.view, result));
-        self.stay_behind_seal();
+        self.forget_peer_if_sealed();
     }
 
     /// The other node of a pair may count a sealed host as reset, and go on alone. So this one must not.
-    fn stay_behind_seal(&mut self) {
+    fn forget_peer_if_sealed(&mut self) {
         if self.leases.is_sealed() {
             self.pair.forget_peer();
         }
@@ -106,13 +111,13 @@ impl Engine {
         if self.may_hold_more(now) {
             return self.take_early(now);
         }
-        let mut reason = match self.undecidable(now).or_else(|| self.view.contested_reason(now)) {
+        let mut reason = match self.why_undecidable(now).or_else(|| self.view.contested_reason(now)) {
             Some(why) => Some((ErrorKind::Inquorate, why)),
             None => self.fencer.not_unfenced(&self.view).map(|why| (ErrorKind::Busy, why)),
         };
         if reason.is_none() {
             self.out.extend(self.leases.arm(now, &self.view));
-            if !self.leases.is_guarded(&self.view) && !self.leases.is_arming() {
+            if !self.leases.watchdog_permits_locks(&self.view) && !self.leases.is_arming() {
                 reason = self.cannot_arm(now).map(|why| (ErrorKind::Inquorate, format!("not quorate: {why}")));
             }
         }

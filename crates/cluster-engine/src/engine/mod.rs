@@ -6,7 +6,8 @@
 //! read_input();  step(event)...;  turn() may return a write;  take_actions();  when the write is durable: written()
 //! ```
 //!
-//! Events go on during a write. `stall.rs` says what waits for it.
+//! A turn is one pass through that line. Events go on during a write: `stall.rs` says what waits for it. A call is a
+//! request of a client on this host. A greeting ([`Hello`]) is the first message of each session between two nodes.
 //!
 //! Each subdirectory of this module is a part of the engine. A part reads the `View`, changes only its own fields, and
 //! returns actions. The other files of this module carry out these actions.
@@ -84,7 +85,9 @@ pub struct Now {
 /// The client that sent a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
+    /// The number of the client's connection to the control socket.
     pub connection: u64,
+    /// Whether the client may change anything. If not, it may only read.
     pub may_steer: bool,
     /// The client's name in the audit log, such as `uid 0`.
     pub who: String,
@@ -115,7 +118,7 @@ pub enum Event {
     Fenced { number: u64, end: End },
     /// The answer to [`Watchdog::Arm`]: the watchdog is open, or the reason why it cannot be opened.
     Armed(Result<(), String>),
-    /// The hook of [`Action::Seal`] has ended. `Err`: why it has failed.
+    /// The program that [`Action::Seal`] started has ended. `Err`: why it has failed.
     Sealed(Result<(), String>),
     /// The result of [`Action::Configuration`]. `Ok`: the file is on the disk; the text names other problems, and is
     /// empty if there are none. `Err`: why the file could not be written.
@@ -127,10 +130,12 @@ pub enum Event {
 /// Something that the caller of the engine has to do.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
+    /// Send this message to another node.
     Send {
         to: NodeId,
         bytes: Vec<u8>,
     },
+    /// Answer a client's call.
     Answer {
         connection: u64,
         answer: Answer,
@@ -144,7 +149,8 @@ pub enum Action {
     /// Run the fence agents of this job, and report the result as [`Event::Fenced`].
     Fence(Job),
     Watchdog(Watchdog),
-    /// Run the hook that seals this host, after any call that an earlier run has left.
+    /// Run the program that seals this host (blocks its network traffic), after any call of it that an earlier run has
+    /// left.
     Seal(SealCall),
     /// Record on the disk that this host is about to be reset, and why. `None` removes the record.
     Reset(Option<Reset>),
@@ -182,13 +188,14 @@ pub struct Engine {
     /// A random number, which makes the nodes' election times differ.
     seed: u64,
     /// This node's log has no entries yet.
-    blank: bool,
+    has_empty_log: bool,
     /// The serial number of this run's present greeting. It grows each time the greeting changes.
     greeting: u64,
     /// The number of messages from other nodes that could not be read.
     malformed: u64,
     /// How many writes of this host were refused because the keys were full. The log gets fewer and fewer of them.
     overflows: u64,
+    /// The actions that the caller has not taken yet.
     out: Vec<Action>,
 }
 
@@ -305,7 +312,7 @@ impl Engine {
         }
         // A node whose log is an old copy is listed with an empty log name. No real log has that name, so the node sees
         // that its log is not the log that the cluster knows.
-        for (node, incarnation) in self.old_copies.forgetful() {
+        for (node, incarnation) in self.old_copies.lacking_entries() {
             known.insert(node, (incarnation, String::new()));
         }
 
@@ -329,7 +336,7 @@ impl Engine {
             outliving: view.former.descriptions(),
             voters: view.identity.voters.clone(),
             learners: view.identity.learners.clone(),
-            nodes: self.membership.wired().iter().copied().chain([view.me()]).collect(),
+            nodes: self.membership.session_nodes().iter().copied().chain([view.me()]).collect(),
             voting: view.voters_and_outgoing(),
             forced: (view.identity.forced.epoch, view.identity.forced.node),
             last: view.raw.store().last(),

@@ -20,8 +20,9 @@ use crate::state::{Command, State};
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Run<'a> {
     pub incarnation: Incarnation,
+    /// The boot id of its host.
     pub boot: &'a str,
-    /// The name of its log.
+    /// The random name of its log on disk. An emptied state directory gets a new one.
     pub store: &'a str,
 }
 
@@ -33,14 +34,15 @@ pub(super) struct OldCopies {
     /// The nodes that were told that their state directory is an old copy, each with the run that the cluster knows.
     told: BTreeMap<NodeId, Incarnation>,
     /// Nodes whose log lacks entries that they had acknowledged to this leader, each with the run that lacks them.
-    forgetful: BTreeMap<NodeId, Incarnation>,
+    lacking_entries: BTreeMap<NodeId, Incarnation>,
     /// The runs that joined in log entries that are not applied yet. A restarted daemon does not know at first which of
     /// its last entries are committed, so these entries may be its only record of a run.
-    entered: BTreeMap<NodeId, Entered>,
+    unapplied_joins: BTreeMap<NodeId, UnappliedJoin>,
 }
 
+/// A run that has joined in the log entry `index`.
 #[derive(Debug)]
-struct Entered {
+struct UnappliedJoin {
     index: u64,
     incarnation: Incarnation,
     boot: String,
@@ -55,7 +57,7 @@ impl OldCopies {
         for entry in entries.iter().filter(joins) {
             for command in serde_json::from_slice::<Vec<Command>>(&entry.data).unwrap_or_default() {
                 if let Command::Joined { node, incarnation, boot, store, .. } = command {
-                    self.entered.insert(node, Entered { index: entry.index, incarnation, boot, store });
+                    self.unapplied_joins.insert(node, UnappliedJoin { index: entry.index, incarnation, boot, store });
                 }
             }
         }
@@ -63,11 +65,11 @@ impl OldCopies {
 
     /// Forgets the recorded joins up to entry `index`, because the replicated state now contains them.
     pub(super) fn applied(&mut self, index: u64) {
-        self.entered.retain(|_, entered| entered.index > index);
+        self.unapplied_joins.retain(|_, join| join.index > index);
     }
 
-    pub(super) fn forgetful(&self) -> impl Iterator<Item = (NodeId, Incarnation)> {
-        self.forgetful.iter().map(|(node, run)| (*node, *run))
+    pub(super) fn lacking_entries(&self) -> impl Iterator<Item = (NodeId, Incarnation)> {
+        self.lacking_entries.iter().map(|(node, run)| (*node, *run))
     }
 
     /// Whether this node has found that its own log is an old copy, and is about to drop it.
@@ -82,7 +84,7 @@ impl OldCopies {
             boot: &member.boot,
             store: &member.store,
         });
-        match self.entered.get(&node) {
+        match self.unapplied_joins.get(&node) {
             Some(entry) if applied.is_none_or(|run| run.incarnation < entry.incarnation) => {
                 Some(Run { incarnation: entry.incarnation, boot: &entry.boot, store: &entry.store })
             }
@@ -92,35 +94,35 @@ impl OldCopies {
 
     /// The last run of each node, according to this node's log.
     pub(super) fn last_runs<'a>(&'a self, view: &'a View) -> impl Iterator<Item = (NodeId, Run<'a>)> {
-        let nodes: BTreeSet<NodeId> = view.state.members.keys().chain(self.entered.keys()).copied().collect();
-        nodes.into_iter().filter_map(|node| Some((node, self.last_run(view, node)?)))
+        let nodes: BTreeSet<NodeId> = view.state.members.keys().chain(self.unapplied_joins.keys()).copied().collect();
+        nodes.into_iter().filter_map(|node| self.last_run(view, node).map(|run| (node, run)))
     }
 
     /// Checks the log of a new run of `node`, which ends at entry `last`. If the previous run acknowledged later
     /// entries to this leader, the state directory was restored from an old copy. The incarnation cannot show this if
-    /// the copy was made during the previous run.
+    /// the copy was made during the previous run. `before` has the incarnation and the log's name of that run.
     pub(super) fn compare_logs(&mut self, view: &View, node: NodeId, before: Option<(Incarnation, String)>, last: u64) {
         let Some(hello) = view.peers.hello(node) else { return };
         let same_log = before.is_some_and(|(run, store)| run < hello.incarnation && store == hello.store);
         let run = hello.incarnation;
         let acknowledged = view.progress(node).map_or(0, |progress| progress.matched);
         if same_log && last < acknowledged {
-            self.forgetful.insert(node, run);
-        } else if self.forgetful.get(&node).is_some_and(|forgot| *forgot != run) {
-            self.forgetful.remove(&node);
+            self.lacking_entries.insert(node, run);
+        } else if self.lacking_entries.get(&node).is_some_and(|known| *known != run) {
+            self.lacking_entries.remove(&node);
         }
     }
 
     /// If the daemon now running as `node` uses an old copy of its log: the last run of `node` that the cluster knows.
     fn known_run(&self, view: &View, node: NodeId) -> Option<Incarnation> {
         let hello = view.peers.hello(node)?;
-        if self.forgetful.get(&node) == Some(&hello.incarnation) {
+        if self.lacking_entries.get(&node) == Some(&hello.incarnation) {
             return Some(hello.incarnation);
         }
         let Run { incarnation, boot, store } = self.last_run(view, node)?;
-        let another = hello.store != store || hello.boot != boot;
-        let later = incarnation > hello.incarnation || incarnation == hello.incarnation && another;
-        if later && view.state.configured.removed(store).is_none() { Some(incarnation) } else { None }
+        let is_another_run = hello.store != store || hello.boot != boot;
+        let is_later = incarnation > hello.incarnation || (incarnation == hello.incarnation && is_another_run);
+        if is_later && view.state.configured.removed(store).is_none() { Some(incarnation) } else { None }
     }
 
     /// Whether this node has to drop its log. Returns true only once.
@@ -133,11 +135,11 @@ impl Engine {
     /// Handles the news that the cluster already knows the run `incarnation` of this node, with the log `store`, and
     /// that the present run has no higher number. Either the state directory was emptied or restored from an old copy,
     /// or another daemon runs as this node.
-    pub(super) fn known_as_later(&mut self, incarnation: Incarnation, store: &str) {
+    pub(super) fn handle_known_run(&mut self, incarnation: Incarnation, store: &str) {
         if self.finds_former(incarnation) {
             return;
         }
-        if self.view.was_admitted || self.view.speaks_for_former() {
+        if self.view.was_admitted || self.view.acts_as_former_run() {
             let line =
                 format!("another daemon has joined as this node (incarnation {incarnation}): two hosts of one name?");
             return self.out.push(Action::Exit(line));
@@ -145,7 +147,7 @@ impl Engine {
 
         // An emptied state directory is no old copy: everything in it has come from the cluster since then.
         let emptied = self.view.identity.catching_up && store != self.view.identity.store;
-        let drops_log = !self.blank && !emptied;
+        let drops_log = !self.has_empty_log && !emptied;
         if drops_log {
             self.log(format!(
                 "this node's state directory is an old copy: the cluster knows start number {incarnation} of this \
@@ -169,15 +171,15 @@ impl Engine {
     }
 
     /// Restarts the consensus on this node with an empty log. Returns false if that fails.
-    pub(super) fn begin_anew(&mut self, now: Now) -> bool {
+    pub(super) fn restart_with_empty_log(&mut self, now: Now) -> bool {
         self.pair = Pair::default();
         self.view.state = State::default();
         self.view.state_at = 0;
-        self.blank = true;
-        self.old_copies.entered.clear();
-        let begin = super::start::formation(&self.view.identity);
+        self.has_empty_log = true;
+        self.old_copies.unapplied_joins.clear();
+        let begin = super::start::initial_conf_state(&self.view.identity);
         let works = self.rebuild(begin, Loaded::default(), 0).is_ok();
-        self.rewire(now);
+        self.update_sessions(now);
         works
     }
 

@@ -1,4 +1,5 @@
-//! The work of every tick: pings the other nodes, finds the silent ones, and sends lost messages again.
+//! The periodic work about the other nodes: pings them, finds the silent ones, and sends lost messages again. It runs
+//! with every tick of the engine's timer, which is twenty times in each token timeout.
 
 use cluster_conf::NodeId;
 use raft::ProgressState;
@@ -26,9 +27,12 @@ impl Engine {
         self.watch_leader(now);
         self.watch_quorum(now);
         self.watch_links(now);
-        if let Some(heir) = self.paths.due(now, &self.view) {
-            self.log(format!("node {} reaches more nodes, so it becomes the leader", self.view.conf.name_of(heir)));
-            self.transfer_leader(heir);
+        if let Some(next_leader) = self.paths.due(now, &self.view) {
+            self.log(format!(
+                "node {} reaches more nodes, so it becomes the leader",
+                self.view.conf.name_of(next_leader)
+            ));
+            self.transfer_leader(next_leader);
         }
     }
 
@@ -47,8 +51,8 @@ impl Engine {
     /// has no session to the other node yet.
     fn watch_configurations(&mut self, now: Now) {
         let Some(version) = self.view.state.configured.current().map(|current| current.version) else { return };
-        for Outdated { node, incarnation, config_version } in self.view.peers.outdated(now, version, self.view.token_ms)
-        {
+        let outdated = self.view.peers.outdated(now, version, self.view.token_ms);
+        for Outdated { node, incarnation, config_version } in outdated {
             let member = self.view.member(node);
             // A member gets the configuration through the log.
             if !member.is_some_and(|member| member.is_present() && member.incarnation == incarnation) {

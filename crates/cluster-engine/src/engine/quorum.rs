@@ -13,6 +13,7 @@ pub(super) struct Lead {
     leader: Option<NodeId>,
     /// Since when there is no leader.
     leaderless_since: Option<u64>,
+    /// Whether the last report said "quorate". `None` before the first report.
     quorate: Option<bool>,
     /// The number of elections that this node started or saw end. It varies the election timeout.
     elections: u64,
@@ -58,11 +59,14 @@ impl View {
         self.votes_expected() / 2 + 1
     }
 
+    /// Says since when `node` is missing, for a message.
     fn missing(&self, node: NodeId) -> String {
         let name = self.conf.name_of(node);
-        let heard = self.peers.last_heard(node);
-        let since =
-            heard.or_else(|| self.member(node).filter(|member| !member.is_present()).map(|member| member.since));
+        let since = match (self.peers.last_heard(node), self.member(node)) {
+            (Some(heard), _) => Some(heard),
+            (None, Some(member)) if !member.is_present() => Some(member.since),
+            (None, _) => None,
+        };
         match since {
             Some(since) => format!("{name} lost since {}", utc(since)),
             None => format!("{name} not seen since this daemon started"),
@@ -71,6 +75,7 @@ impl View {
 }
 
 impl Engine {
+    /// Logs a change of the leader, and has the waiting calls proposed to the new one.
     pub(super) fn watch_leader(&mut self, now: Now) {
         let leader = self.view.leader();
         if leader == self.lead.leader {
@@ -87,8 +92,9 @@ impl Engine {
         }
     }
 
+    /// Logs when the cluster gains or loses its quorum.
     pub(super) fn watch_quorum(&mut self, now: Now) {
-        let reason = self.blocked(now);
+        let reason = self.why_blocked(now);
         if self.lead.quorate == Some(reason.is_none()) {
             return;
         }
@@ -104,7 +110,7 @@ impl Engine {
     }
 
     /// Why nothing can be granted now, and what would change that.
-    pub(super) fn blocked(&self, now: Now) -> Option<String> {
+    pub(super) fn why_blocked(&self, now: Now) -> Option<String> {
         let votes = self.view.votes_present(now);
         let needed = self.view.votes_needed();
         let expected = self.view.votes_expected();
@@ -141,8 +147,8 @@ impl Engine {
     }
 
     /// Why no call of this host can be decided now.
-    pub(super) fn undecidable(&self, now: Now) -> Option<String> {
-        if let Some(reason) = self.blocked(now) {
+    pub(super) fn why_undecidable(&self, now: Now) -> Option<String> {
+        if let Some(reason) = self.why_blocked(now) {
             return Some(format!("not quorate: {reason}"));
         }
         if let Some(member) = self.view.member(self.view.me())
@@ -156,7 +162,7 @@ impl Engine {
 
     /// Whether a call about `name` can be decided now.
     pub(super) fn can_decide(&self, now: Now, name: &str) -> Result<(), Refused> {
-        match self.undecidable(now) {
+        match self.why_undecidable(now) {
             Some(reason) => Err((ErrorKind::Inquorate, format!("{name}: {reason}"))),
             None => Ok(()),
         }

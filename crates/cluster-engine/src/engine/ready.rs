@@ -1,4 +1,6 @@
-//! Writes and sends what the raft library asks for. A vote or an acknowledgement is sent only after it is durable.
+//! Writes and sends what the raft library asks for. The library hands out its work in batches, which it calls `Ready`:
+//! entries to store, messages to send, and committed entries to apply. A vote or an acknowledgement is sent only after
+//! it is durable.
 
 use cluster_conf::NodeId;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType, Snapshot};
@@ -8,6 +10,7 @@ use crate::log::{Identity, Write, encode_batch, encode_snapshot, header};
 use crate::peer::Peer;
 use crate::state::State;
 
+/// The state of this node's writes to its disk.
 #[derive(Debug)]
 pub(super) struct Writes {
     /// Number of the last batch in the log file.
@@ -15,7 +18,7 @@ pub(super) struct Writes {
     in_flight: Option<InFlight>,
     /// How many changes of the identity are not durable yet.
     identities: usize,
-    /// The log has this run's join when the write under way has ended.
+    /// This run's join has been applied, and is on the disk when the write under way has ended.
     has_own_join: bool,
 }
 
@@ -23,11 +26,8 @@ pub(super) struct Writes {
 #[derive(Debug)]
 enum InFlight {
     /// The raft library's batch `number`. `messages` may be sent when it is durable.
-    Ready {
-        number: u64,
-        messages: Vec<Message>,
-        has_new_term: bool,
-    },
+    Ready { number: u64, messages: Vec<Message>, has_new_term: bool },
+    /// The log is being replaced by an empty one.
     Emptied,
     /// Nothing follows from the end of this write.
     Plain,
@@ -52,6 +52,7 @@ impl Writes {
         !matches!(self.in_flight, Some(InFlight::Ready { has_new_term: true, .. }))
     }
 
+    /// Whether the present identity is on the disk.
     pub(super) fn has_identity(&self) -> bool {
         self.identities == 0
     }
@@ -98,7 +99,7 @@ impl Engine {
         }
         loop {
             if self.old_copies.take_own() {
-                let has_begun = self.begin_anew(now);
+                let has_begun = self.restart_with_empty_log(now);
                 if !has_begun {
                     let why = "this node's log is outdated, and cannot be replaced with an empty one";
                     self.out.push(Action::Exit(why.into()));
@@ -160,7 +161,7 @@ impl Engine {
         self.view.raw.mut_store().append(ready.entries());
         self.old_copies.note(ready.entries());
         if has_snapshot || !ready.entries().is_empty() {
-            self.blank = false;
+            self.has_empty_log = false;
         }
 
         let write = match snapshot {

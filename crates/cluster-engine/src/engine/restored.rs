@@ -13,20 +13,24 @@ impl Engine {
         if self.view.was_admitted || current.is_some_and(|version| version >= self.view.conf.version) {
             self.adopt_current(now);
         }
-        self.rewire(now);
+        self.update_sessions(now);
         self.forced_applied();
         self.fencer.unfence_if_fenced(&self.view);
 
         // The member record shows whether this node left, even if the client that asked for it is gone. Without a
         // record, the node was removed: by its own `leave` call if one waits here, otherwise by a configuration update.
-        let left = self.view.member(self.view.me()).map(|member| member.has_left());
-        if self.view.was_admitted && left.unwrap_or_else(|| self.calls.leave_waits()) {
+        let has_left = match self.view.member(self.view.me()) {
+            Some(member) => member.has_left(),
+            None => self.calls.leave_waits(),
+        };
+        if self.view.was_admitted && has_left {
             self.left_now(now);
         }
-        let member = self.view.member(self.view.me());
-        let Some((incarnation, next)) = member.map(|member| (member.incarnation, member.next_seq)) else { return };
+        let Some(member) = self.view.member(self.view.me()) else { return };
+        let incarnation = member.incarnation;
+        let next = member.next_seq;
         self.joined_myself(now, incarnation);
-        if !self.view.admitted() || self.view.speaks_for_former() {
+        if !self.view.admitted() || self.view.acts_as_former_run() {
             return;
         }
         self.calls.taken(now, next - 1);

@@ -43,7 +43,7 @@ impl Engine {
         self.limits.room = Some(room);
     }
 
-    /// Compacts the log when it has become too long.
+    /// Compacts the log when it has become too long. Returns the write that does so, or `None` if none is due.
     pub(super) fn shorten(&mut self) -> anyhow::Result<Option<Write>> {
         // The daemon ended after it had written a snapshot, and before it had written the log that begins there.
         if self.view.raw.mut_store().take_outdated() {
@@ -67,7 +67,8 @@ impl Engine {
             }
         }
 
-        if (room.is_none() && entries < max_entries && bytes < max_bytes) || applied < first {
+        let is_too_long = room.is_some() || entries >= max_entries || bytes >= max_bytes;
+        if !is_too_long || applied < first {
             return Ok(None);
         }
         let mut tail = 0;
@@ -85,8 +86,9 @@ impl Engine {
         let all = self.view.raw.store().entries();
         let (old, kept) = all.split_at(all.partition_point(|entry| entry.index < cut));
         // Do not compact while most entries are unapplied: the log would be rewritten again and again for little gain.
-        let gone: usize = old.iter().map(|entry| entry.data.len()).sum();
-        if room.is_none() && 4 * (entries - kept.len()) < entries && 4 * gone < bytes {
+        let old_bytes: usize = old.iter().map(|entry| entry.data.len()).sum();
+        let gains_little = 4 * (entries - kept.len()) < entries && 4 * old_bytes < bytes;
+        if room.is_none() && gains_little {
             return Ok(None);
         }
         let snapshot = self.snapshot()?;

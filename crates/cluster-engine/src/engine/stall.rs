@@ -1,4 +1,5 @@
-//! What a node does while its disk is slow. It keeps its lease, and so its guests, but promises nothing.
+//! What a node does during a stall, which is a write to its disk that takes long. The node keeps its lease, and so its
+//! guests. But it sends nothing that relies on the unfinished write.
 //!
 //! The engine goes on with events while a write is under way. The safety of the log and of the leases rests on what
 //! other nodes hear meanwhile:
@@ -41,8 +42,10 @@ pub(super) struct Stall {
     logged: BTreeSet<NodeId>,
 }
 
+/// The time that this node has waited for its disk.
 #[derive(Debug, Clone, Copy)]
 struct Wait {
+    /// When the write began.
     since: u64,
     /// When the disk last answered, even if only that it is full.
     answered: u64,
@@ -107,7 +110,8 @@ impl Engine {
         let is_armed = view.is_armed(view.me());
         if let Some(peer) = view.peer_of_pair() {
             // A peer with an armed watchdog loses its own lease, and is sealed or reset before this host is.
-            return is_working_host(peer) && (self.has_fence_device() || is_armed && !view.is_armed(peer));
+            let watchdog_suffices = is_armed && !view.is_armed(peer);
+            return is_working_host(peer) && (self.has_fence_device() || watchdog_suffices);
         }
         let frees_its_locks = is_armed || self.has_fence_device() || !view.state.holds_anything(view.me());
         frees_its_locks && view.peers.nodes().any(is_working_host) && self.is_dispensable(now)
@@ -190,9 +194,9 @@ impl Engine {
             && self.waited_ms(now) >= self.view.token_ms
             && self.view.raw.raft.lead_transferee.is_none()
             && self.is_dispensable(now)
-            && let Some(heir) = self.view.heir()
+            && let Some(next_leader) = self.view.best_next_leader()
         {
-            self.transfer_leader(heir);
+            self.transfer_leader(next_leader);
         }
 
         let stalled = self.long_stalls(now);
@@ -221,19 +225,26 @@ impl Engine {
     fn is_dispensable(&self, now: Now) -> bool {
         let view = &self.view;
         // A node that is back votes if it has kept its log. It cannot join first, because this leader proposes nothing.
-        let has_log =
-            |node| view.member(node).zip(view.peers.hello(node)).is_some_and(|(was, is)| was.store == is.store);
+        let has_log = |node| match (view.member(node), view.peers.hello(node)) {
+            (Some(member), Some(hello)) => member.store == hello.store,
+            _ => false,
+        };
         let can_vote = |node: &NodeId| {
             view.peers.present(now, *node, view.token_ms / 2) && view.can_write(now, *node) && has_log(*node)
         };
         view.raw.raft.prs().has_quorum(&view.peers.nodes().filter(can_vote).map(|node| node.0).collect())
     }
 
+    /// The nodes, this one included, whose stall has lasted long enough to be reported.
     fn long_stalls(&self, now: Now) -> BTreeSet<NodeId> {
         let view = &self.view;
-        let others = view.peers.nodes().filter_map(|node| Some((node, view.peers.stall(now, node, view.token_ms)?)));
-        let all = others.chain([(view.me(), self.waited_ms(now))]);
-        all.filter(|(_, waited)| *waited >= REPORT_AFTER_MS).map(|(node, _)| node).collect()
+        let is_long = |waited_ms: u64| waited_ms >= REPORT_AFTER_MS;
+        let others = view.peers.nodes().filter(|node| view.peers.stall(now, *node, view.token_ms).is_some_and(is_long));
+        let mut stalled: BTreeSet<NodeId> = others.collect();
+        if is_long(self.waited_ms(now)) {
+            stalled.insert(view.me());
+        }
+        stalled
     }
 
     fn stall_text(&self, node: NodeId) -> String {

@@ -1,4 +1,5 @@
-//! How an engine starts, and how it starts again with another log.
+//! Creates the engine from the log on this node's disk, and sets up the raft library. The library is set up again when
+//! the node replaces its log.
 
 use std::collections::BTreeMap;
 
@@ -23,14 +24,14 @@ use super::view::View;
 use super::way_back::WayBack;
 use super::{Engine, Now};
 use crate::log::{Identity, Loaded, Store};
-use crate::peer::plausible;
+use crate::peer::is_valid_conf_state;
 use crate::state::State;
 
 /// Ticks of the consensus library in one token time.
 pub(super) const TICKS_PER_TOKEN: u32 = 20;
 
 /// The voters and learners before the first entry of the log.
-pub(super) fn formation(identity: &Identity) -> ConfState {
+pub(super) fn initial_conf_state(identity: &Identity) -> ConfState {
     let voters = NodeId::numbers(&identity.voters);
     let learners = NodeId::numbers(&identity.learners);
     ConfState { voters, learners, ..ConfState::default() }
@@ -70,12 +71,12 @@ impl Engine {
         now: Now,
     ) -> anyhow::Result<Self> {
         let loaded = if identity.start_over { Loaded::default() } else { loaded };
-        let mut conf_state = formation(&identity);
+        let mut conf_state = initial_conf_state(&identity);
         let mut state = State::default();
         let mut applied = 0;
         if let Some(snapshot) = &loaded.snapshot {
             anyhow::ensure!(
-                plausible(snapshot.get_metadata().get_conf_state()),
+                is_valid_conf_state(snapshot.get_metadata().get_conf_state()),
                 "the snapshot of the cluster's log has an invalid list of voters"
             );
             conf_state = snapshot.get_metadata().get_conf_state().clone();
@@ -88,7 +89,7 @@ impl Engine {
         let mut old_copies = OldCopies::default();
         old_copies.note(store.entries());
         old_copies.applied(applied);
-        let blank = store.last() == 0;
+        let has_empty_log = store.last() == 0;
         let raw = raw_node(identity.node, applied, store)?;
         let token_ms = u64::try_from(conf.token.as_millis())?;
         let view = View {
@@ -126,7 +127,7 @@ impl Engine {
             paths: Paths::default(),
             view,
             seed,
-            blank,
+            has_empty_log,
             greeting: 0,
             malformed: 0,
             overflows: 0,
@@ -140,7 +141,7 @@ impl Engine {
         {
             engine.adopt(now, current.version, &current.text);
         }
-        engine.rewire(now);
+        engine.update_sessions(now);
         Ok(engine)
     }
 

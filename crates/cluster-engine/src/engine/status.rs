@@ -1,4 +1,5 @@
-//! What clients are told about the cluster and its locks.
+//! Builds the answers to the clients that only ask: the cluster's status for `cluster-stat`, the list of locks, and the
+//! list of fencings.
 
 use std::collections::BTreeMap;
 
@@ -83,9 +84,12 @@ impl Engine {
     /// Why the status does not call this node quorate.
     fn why_not_quorate(&self, now: Now) -> Option<String> {
         let view = &self.view;
-        let reason = self.blocked(now).or_else(|| view.former_reason()).or_else(|| view.contested_reason(now));
-        if reason.is_some() {
-            reason
+        if let Some(reason) = self.why_blocked(now) {
+            Some(reason)
+        } else if let Some(reason) = view.former_reason() {
+            Some(reason)
+        } else if let Some(reason) = view.contested_reason(now) {
+            Some(reason)
         } else if view.leader().is_none() {
             Some("electing a leader".into())
         } else if !view.admitted() {
@@ -136,7 +140,8 @@ impl Engine {
 
     pub(super) fn fences(&self, now: Now) -> Fences {
         // Without a majority, one node of a pair fences the other one although no log entry orders that.
-        let outside = if self.blocked(now).is_some() { self.pair.pending(now, &self.view, &self.fencer) } else { None };
+        let outside =
+            if self.why_blocked(now).is_some() { self.pair.pending(now, &self.view, &self.fencer) } else { None };
         self.fencer.fences(now, &self.view, &self.leases, outside)
     }
 }

@@ -1,4 +1,5 @@
-//! Handles events (passing time, messages and calls), and proposes the changes that this node wants in the log.
+//! The engine's entry point, [`Engine::step`]. It handles events (passing time, messages and calls), and this node then
+//! proposes the changes that it wants in the log. Time passes in ticks, twenty in each token timeout.
 
 use std::collections::VecDeque;
 
@@ -7,13 +8,13 @@ use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{Message, MessageType};
 
 use super::calls::Submitted;
-use super::peers::Told;
+use super::peers::LogReport;
 use super::start::TICKS_PER_TOKEN;
 use super::{Engine, Event, Now, mix};
 use crate::peer::Peer;
 use crate::state::{Command, State};
 
-/// When the next tick is due, and whether time has passed.
+/// The engine's timer.
 #[derive(Debug)]
 pub(super) struct Time {
     next_tick: u64,
@@ -84,9 +85,9 @@ impl Engine {
     fn pass_time(&mut self, now: Now) {
         let mut ticks = 0;
         let late = now.ms.saturating_sub(self.time.next_tick);
-        let overslept = late > 2 * self.view.tick_ms();
-        if overslept {
-            self.view.peers.overslept(now, late, self.view.token_ms);
+        let was_paused = late > 2 * self.view.tick_ms();
+        if was_paused {
+            self.view.peers.note_pause(now, late, self.view.token_ms);
         }
         while now.ms >= self.time.next_tick {
             // After a pause of the whole process, skip the missed ticks: they do not mean that other nodes were silent.
@@ -111,7 +112,7 @@ impl Engine {
         if ticks > 0 {
             // After a pause, the receiving threads may need a moment too. So decisions that depend on a node's silence
             // wait for the next tick. If every tick is late, they are delayed only at every second tick.
-            self.time.unread = overslept && !self.time.unread;
+            self.time.unread = was_paused && !self.time.unread;
             self.time.ticked = true;
             self.watch_peers(now);
             self.fencer.watch(now, &self.view);
@@ -121,7 +122,7 @@ impl Engine {
             }
             self.watch_unfence(now);
             self.watch_early(now);
-            let blocked = self.undecidable(now);
+            let blocked = self.why_undecidable(now);
             self.out.extend(self.calls.due(now, &self.view, blocked.as_deref()));
             self.watch_membership(now);
         }
@@ -158,12 +159,14 @@ impl Engine {
             Ok(Peer::Configuration(text)) => return self.learn(now, from, &text),
             Ok(Peer::Stalled { ms }) => return self.view.peers.note_stall(now, from, ms),
             Ok(Peer::LogQuery) => return self.out.extend(self.view.tell_log(from)),
-            Ok(Peer::Log { end, has_leader }) => return self.view.peers.note_log(now, from, Told { end, has_leader }),
+            Ok(Peer::Log { end, has_leader }) => {
+                return self.view.peers.note_log(now, from, LogReport { end, has_leader });
+            }
             // The sender does not know yet that a node of a pair went on alone. It still has to drop its old log.
             Ok(Peer::Raft(_)) if self.view.peers.epoch(from) < self.view.identity.forced.epoch => return,
             Ok(Peer::Raft(message)) if !self.can_take(now, &message) => return,
             Ok(Peer::Raft(_)) if self.uses_old_copy(from) => return,
-            Ok(Peer::Raft(message)) if self.contradicts(&message) => return self.contradicted(now, from),
+            Ok(Peer::Raft(message)) if self.contradicts(&message) => return self.report_contradiction(now, from),
             Ok(Peer::Raft(message)) => *message,
             Err(error) => {
                 self.malformed += 1;
@@ -262,7 +265,7 @@ impl Engine {
             && self.view.admitted()
             && self.view.is_member(self.view.me())
             && !self.leases.is_outdated(&self.view)
-            && !self.view.speaks_for_former();
+            && !self.view.acts_as_former_run();
         let calls = if may_propose_calls { self.calls.unsent() } else { VecDeque::new() };
         let last = calls.back().map(|call| call.seq);
         let node = self.view.me();

@@ -1,4 +1,5 @@
-//! Handles the calls of clients. The `match` in [`Engine::handle`] lists every request.
+//! Handles the calls of clients, which are their requests on the control socket. A call is answered at once from what
+//! this node knows, or is submitted to the log. The `match` in [`Engine::handle`] lists every request.
 
 use nines_proto::ctl::{Call, ErrorKind, Request, Value};
 
@@ -16,6 +17,7 @@ impl Engine {
         self.out.extend(Action::reply(caller.connection, id, reply));
     }
 
+    /// Checks a call and handles it, or queues it until this host may hold locks.
     fn take(&mut self, now: Now, caller: &Caller, call: Call) -> Result<Reply, Refused> {
         permitted(caller, &call.request)?;
         if let Some(message) = invalid(&call.request) {
@@ -34,6 +36,7 @@ impl Engine {
         // The locks of a session belong to the host, so they outlive the connection.
         let owner =
             |sticky: bool, session: &Option<String>| if sticky || session.is_some() { None } else { Some(connection) };
+        // The operation for the log, and how long it may wait: `None` is for ever, and 0 is not at all.
         let (op, wait_ms) = match request {
             Request::Status => return Ok(Reply::Now(Value::Status(Box::new(self.status(now))))),
             Request::Locks => return Ok(Reply::Now(Value::Locks(self.view.locks()))),
@@ -91,9 +94,9 @@ impl Engine {
             Request::Unfence { node } => return self.ask_unfence(now, caller, id, &node),
             Request::Conf { version } => return self.view.read_conf(caller, version).map(Reply::Now),
             Request::ConfHistory => return Ok(Reply::Now(self.view.conf_history())),
-            Request::ConfUpdate { text } => (self.view.check_update(caller, &text, self.blocked(now))?, Some(0)),
+            Request::ConfUpdate { text } => (self.view.check_update(caller, &text, self.why_blocked(now))?, Some(0)),
             Request::Leave { remove, force } => {
-                (self.view.check_leave(caller, remove, force, self.blocked(now))?, Some(0))
+                (self.view.check_leave(caller, remove, force, self.why_blocked(now))?, Some(0))
             }
         };
         self.enter(now, connection, id, op, wait_ms)
@@ -117,7 +120,10 @@ impl Engine {
         }
         // With a wait of zero the call does not wait for a lock. But the decision itself takes time, so it gets no
         // deadline.
-        let deadline = wait_ms.filter(|wait| *wait > 0).map(|wait| now.ms.saturating_add(wait));
+        let deadline = match wait_ms {
+            None | Some(0) => None,
+            Some(wait) => Some(now.ms.saturating_add(wait)),
+        };
         Ok(self.calls.submit_until(now, connection, id, op, deadline))
     }
 }

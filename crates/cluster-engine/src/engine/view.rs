@@ -20,7 +20,7 @@ use crate::state::{MemberRecord, State};
 pub(super) struct View {
     /// The configuration in force.
     pub conf: Conf,
-    /// The grace in the cluster.conf with which this daemon has started.
+    /// The watchdog's `quorum_grace` in the cluster.conf with which this daemon has started.
     pub grace_at_start: Option<Duration>,
     /// The token time of `conf`, in milliseconds.
     pub token_ms: u64,
@@ -29,15 +29,18 @@ pub(super) struct View {
     pub was_pair: bool,
     /// Only `change_identity` may change this, because it also writes the identity to the disk.
     pub identity: Identity,
+    /// The boot id of this host.
     pub boot: String,
     /// Descriptions of things that only a member may have, such as active volumes, found on this host before it joined.
     pub leftovers: Vec<String>,
+    /// The former run of the daemon, while its programs still use locks.
     pub former: Former,
     /// The addresses of each node, one for each network that it shares with this node.
     pub addresses: BTreeMap<NodeId, Vec<String>>,
     pub peers: Peers,
     /// The raft library's node, which holds the log.
     pub raw: RawNode<Store>,
+    /// The replicated state.
     pub state: State,
     /// The last log entry that `state` contains. The raft library is told a little later that the entry was applied.
     pub state_at: u64,
@@ -102,17 +105,16 @@ impl View {
     /// Whether the log's record of this node is about this run of the daemon, with the same boot and the same log on
     /// disk.
     pub fn admitted(&self) -> bool {
-        let incarnation = self.run();
-        let store = &self.identity.store;
-        let boot = &self.boot;
-        self.member(self.me())
-            .is_some_and(|member| (member.incarnation, &member.store, &member.boot) == (incarnation, store, boot))
+        let Some(member) = self.member(self.me()) else { return false };
+        member.incarnation == self.run() && member.store == self.identity.store && member.boot == self.boot
     }
 
     /// Whether the log's decisions on this node's calls belong to this run. This is still true just after this run was
     /// removed from the cluster, because its clients wait for answers.
-    pub fn listens(&self) -> bool {
-        !self.speaks_for_former() && self.admitted() || self.was_admitted && self.member(self.me()).is_none()
+    pub fn gets_decisions(&self) -> bool {
+        let is_member_as_itself = !self.acts_as_former_run() && self.admitted();
+        let was_removed = self.was_admitted && self.member(self.me()).is_none();
+        is_member_as_itself || was_removed
     }
 
     pub fn is_leaving(&self) -> bool {

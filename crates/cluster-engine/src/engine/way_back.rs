@@ -1,5 +1,6 @@
-//! The way back after an outage: election, heartbeat, lease. Each step begins as soon as the one before it has ended, and
-//! not at its timer. Any of them is safe at any time, and the timers repeat what gets lost.
+//! Speeds up the recovery after an outage. A node then needs three steps: an election, the leader's heartbeat, and a
+//! lease. Each would normally wait for its timer. Here each begins as soon as the one before it has ended. That is safe
+//! at any time, and the timers still repeat what gets lost.
 
 use cluster_conf::NodeId;
 
@@ -10,7 +11,7 @@ const TICKS_BETWEEN_CAMPAIGNS: usize = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct WayBack {
-    /// This node has had neither a leader nor a majority.
+    /// At the last event, this node had neither a leader nor a majority.
     is_cut_off: bool,
     /// The last entry after which this node has asked for a lease.
     asked_at: u64,
@@ -29,6 +30,7 @@ impl Engine {
             return;
         }
 
+        // The voters start their elections one after the other: hosts before witnesses, and lower ids first.
         let rank = |node: NodeId| (view.conf.node(node).is_none_or(|node| node.witness), node);
         let is_ahead = |node: &NodeId| view.present(now, *node) && rank(*node) < rank(view.me());
         let ahead = view.voters().into_iter().filter(is_ahead).count();
@@ -55,7 +57,8 @@ impl Engine {
         }
     }
 
-    /// A tick removes the seal. A leader can grant leases from now on, and its ping makes the others ask.
+    /// Acts on a new lease. The next tick comes at once, because it unseals a sealed host. A leader can grant leases
+    /// from now on, and its ping makes the others ask for one.
     pub(super) fn lease_began(&mut self, now: Now) {
         self.time.hurry(now.ms);
         if self.view.leads() {

@@ -1,4 +1,7 @@
-//! Acquires, converts and releases locks.
+//! The lock table's main operations: acquires, converts (changes the mode of) and releases locks.
+//!
+//! Each of them appends to `decided` the calls that it has decided. These include other owners' waiting requests that
+//! can now be granted. A value block is a small value that the holders of a resource pass on to each other.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +19,7 @@ pub struct Asked<'a> {
     /// Refuse the request if it would have to wait.
     pub now_or_never: bool,
     pub note: &'a str,
+    /// The asking node's number for the call.
     pub seq: u64,
     /// Seconds since 1970 on the asking node's clock.
     pub time: u64,
@@ -23,6 +27,7 @@ pub struct Asked<'a> {
     pub value: Option<&'a str>,
 }
 
+/// Why a lock is released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
     /// The holder released the lock, or never knew that it was granted.
@@ -262,9 +267,8 @@ impl Table {
         // All these locks are freed before any waiter is granted. Otherwise a new holder could get a value block marked
         // as valid, although one of the dead holders might have been about to change it.
         let mut touched = self.leave_queues(node, decided);
-        let over = |owner: &Owner| owner.connection.is_some() || rebooted;
-        let owners: Vec<Owner> =
-            self.owners(node).map(|(owner, _)| owner).filter(|owner| over(owner)).cloned().collect();
+        let has_ended = |owner: &&Owner| owner.connection.is_some() || rebooted;
+        let owners: Vec<Owner> = self.owners(node).map(|(owner, _)| owner).filter(has_ended).cloned().collect();
         for owner in owners {
             for name in self.owned.get(&owner).cloned().unwrap_or_default() {
                 self.release(&name, &owner, End::Died, decided);

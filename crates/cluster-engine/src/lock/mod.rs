@@ -74,7 +74,9 @@ pub enum Outcome {
     Is(Value),
     /// The call did not take effect.
     Isnt,
+    /// The call was refused.
     Refused(ErrorKind),
+    /// The call is still queued.
     Waits,
 }
 
@@ -130,6 +132,7 @@ struct Grant {
     accepted: Option<u64>,
 }
 
+/// A queued request or conversion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Wait {
     owner: Owner,
@@ -160,6 +163,7 @@ pub struct Table {
     generation: u64,
     /// An index of the resources by owner, to find the locks of a closed connection without searching all resources.
     owned: BTreeMap<Owner, BTreeSet<String>>,
+    /// The number of locks that are held or waited for. Conversions do not count.
     count: usize,
 }
 

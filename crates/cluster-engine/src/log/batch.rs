@@ -1,4 +1,5 @@
-//! Batches of the log file.
+//! Encodes and reads the log file. It is a series of batches, and each batch is what one write has appended: the raft
+//! library's hard state (term, vote and commit index), and new entries.
 //!
 //! ```text
 //! file    = header  sector...             header = "5nlog\0\0\2", zeros; both 512 bytes
@@ -138,8 +139,11 @@ pub fn recover(bytes: &[u8]) -> Result<Recovered, Damage> {
 
 /// The header fields and the data of a sector whose checksum is right.
 struct Sector<'a> {
+    /// The length of the whole batch's payload.
     length: usize,
+    /// The batch's number.
     number: u64,
+    /// The sector's place in its batch.
     at: usize,
     data: &'a [u8],
 }
@@ -163,7 +167,7 @@ fn batch(bytes: &[u8], number: u64) -> Option<(Vec<u8>, usize)> {
     let mut payload = Vec::with_capacity(count * DATA);
     for (place, bytes) in bytes.chunks(SECTOR).take(count).enumerate() {
         let found = sector(bytes)?;
-        if (found.number, found.at, found.length) != (number, place, length) {
+        if found.number != number || found.at != place || found.length != length {
             return None;
         }
         payload.extend_from_slice(found.data);

@@ -53,13 +53,10 @@ pub fn pad(file: &[u8], length: usize) -> anyhow::Result<Vec<u8>> {
 /// The bytes are not such a file, or were damaged.
 pub fn decode(bytes: &[u8]) -> anyhow::Result<Snapshot> {
     let rest = bytes.strip_prefix(&HEADER).context("not a snapshot file of this version of cluster-join")?;
-    let (numbers, body) = rest.split_first_chunk::<8>().context("the file is truncated")?;
-    let [a, b, c, d, e, f, g, h] = *numbers;
-    ensure!(
-        u32::from_le_bytes([a, b, c, d]) as usize == body.len(),
-        "the file's length differs from the one in its header"
-    );
-    ensure!(u32::from_le_bytes([e, f, g, h]) == crc32fast::hash(body), "its checksum is wrong");
+    let (length, rest) = rest.split_first_chunk::<4>().context("the file is truncated")?;
+    let (checksum, body) = rest.split_first_chunk::<4>().context("the file is truncated")?;
+    ensure!(u32::from_le_bytes(*length) as usize == body.len(), "the file's length differs from the one in its header");
+    ensure!(u32::from_le_bytes(*checksum) == crc32fast::hash(body), "its checksum is wrong");
     let mut snapshot = Snapshot::parse_from_bytes(body)?;
     // The padding is not needed in memory.
     *snapshot.mut_unknown_fields() = UnknownFields::default();

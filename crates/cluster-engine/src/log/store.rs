@@ -1,4 +1,5 @@
-//! The log in memory, as the consensus library reads it.
+//! The log in memory. It implements the trait [`Storage`], through which the raft library reads entries and snapshots.
+//! The engine keeps it equal to the files on disk, so the library never waits for a disk.
 
 use std::cell::Cell;
 
@@ -84,6 +85,7 @@ impl Store {
         Ok(store)
     }
 
+    /// The index of the last entry.
     pub fn last(&self) -> u64 {
         self.before.index + self.entries.len() as u64
     }

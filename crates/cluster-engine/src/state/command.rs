@@ -1,4 +1,5 @@
-//! The commands in the log, which change the replicated state.
+//! The commands in the replicated log. Every node applies them to its state in the same order. They are stored as JSON,
+//! so the names of variants and fields are part of the format on disk. Each `time` is in seconds since 1970.
 
 use cluster_conf::NodeId;
 use nines_proto::ctl::{FenceTested, KeyOwner, Mode};
@@ -18,9 +19,11 @@ pub enum Command {
     Joined {
         node: NodeId,
         incarnation: Incarnation,
+        /// The boot id of its host.
         boot: String,
+        /// The random name of its log on disk.
         store: String,
-        /// The node reported leftovers from before it joined, which only a member may have.
+        /// The node reported leftovers from before it joined: things that only a member may have, such as guests.
         #[serde(default, skip_serializing_if = "is_false")]
         unclean: bool,
         /// Always true in new entries. Only nodes of 0.6.0 test it.
@@ -48,6 +51,9 @@ pub enum Command {
 }
 
 /// What a call asks for. Most calls come from clients, and a few from the node itself.
+///
+/// In the calls about locks, `connection` is the client's connection that owns the lock, or `None` for a sticky lock.
+/// `now_or_never` refuses the call if it would have to wait.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Op {

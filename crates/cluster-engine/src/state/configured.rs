@@ -1,5 +1,6 @@
-//! The configuration in the log: the present one and earlier ones, which nodes have it on their disks, and which logs
-//! belong to removed nodes.
+//! The part of the replicated state that is about cluster.conf: the present version and earlier ones, which nodes have
+//! it on their disks, and which logs belong to removed nodes. Also applies the commands that change it or let a node
+//! leave.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,8 +29,8 @@ pub struct Proposed {
     pub nodes: Vec<(NodeId, NodeFacts)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<WatchdogFacts>,
-    /// The grace changes, which may happen while watchdogs are armed. An entry without this flag is refused then. Old
-    /// logs have such entries, and must give the same state whenever they are read.
+    /// The watchdog's `quorum_grace` changes, which may happen while watchdogs are armed. An entry without this flag is
+    /// refused then. Old logs have such entries, and must give the same state whenever they are read.
     #[serde(default, skip_serializing_if = "super::is_false")]
     pub is_gradual: bool,
     pub who: String,
@@ -55,10 +56,10 @@ impl WatchdogFacts {
     /// Whether it is safe to change to `next`: a host that is still armed with these settings must be reset no later
     /// than the other nodes expect under `next`.
     fn allows(&self, next: Option<&Self>) -> bool {
-        next.is_some_and(|next| {
-            let same = |facts: &Self| (facts.device.clone(), facts.timeout_ms, facts.grace_ms);
-            same(self) == same(next) && self.lease_ms <= next.lease_ms
-        })
+        let Some(next) = next else { return false };
+        let is_same =
+            self.device == next.device && self.timeout_ms == next.timeout_ms && self.grace_ms == next.grace_ms;
+        is_same && self.lease_ms <= next.lease_ms
     }
 }
 
@@ -111,6 +112,7 @@ pub struct Removed {
     pub time: u64,
 }
 
+/// What the replicated state knows about the configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Configured {
     /// The configurations that are kept, oldest first.
@@ -119,6 +121,7 @@ pub struct Configured {
     nodes: BTreeMap<NodeId, NodeFacts>,
     #[serde(default)]
     watchdog: Option<WatchdogFacts>,
+    /// The last report of each node about its file.
     stored: BTreeMap<NodeId, Stored>,
     /// The removed nodes, by the name of their log.
     removed: BTreeMap<String, Removed>,
@@ -249,7 +252,7 @@ impl State {
         let pending = self.fencing.all_pending().map(|operation| operation.node);
         for id in pending.filter(|id| !nodes.contains_key(id)).collect::<Vec<_>>() {
             // Cancels a pending fencing: the removed node has no name, so no administrator could acknowledge it.
-            self.void(id, &format!("version {version} lacks it"), time, &mut Results { decided, effects });
+            self.cancel_fencing(id, &format!("version {version} lacks it"), time, &mut Results { decided, effects });
         }
         for id in gone {
             let name = self.name_of(id);
@@ -351,7 +354,7 @@ impl State {
                 member.unfenced = None;
                 // The node closes its watchdog as soon as it knows that it has left.
                 member.armed = false;
-                self.void(node, "it left", time, &mut Results { decided, effects });
+                self.cancel_fencing(node, "it left", time, &mut Results { decided, effects });
             }
         }
 

@@ -70,12 +70,16 @@ pub struct Operation {
     pub name: String,
     /// The run that is fenced. 0 for a node that never joined.
     pub incarnation: Incarnation,
+    /// Who asked for the fencing, and why.
     pub who: String,
     pub why: String,
+    /// When the fencing was asked for, in seconds since 1970.
     pub asked: u64,
+    /// How many attempts have failed.
     pub attempts: u32,
     /// The last event of the operation, such as the error of a failed attempt.
     pub state: String,
+    /// When and how the operation ended. Both are `None` while it is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -184,7 +188,7 @@ impl Fencing {
     /// Whether the last operation on `node` ended because it was not needed any more. Its agents may have done a part
     /// of their work.
     #[must_use]
-    pub fn came_to_nothing(&self, node: NodeId) -> bool {
+    pub fn last_was_cancelled(&self, node: NodeId) -> bool {
         let last = self.history.iter().rev().find(|operation| operation.node == node);
         last.is_some_and(|operation| operation.end == Some(FenceEnd::Void))
     }
@@ -225,6 +229,7 @@ impl Fencing {
     }
 }
 
+/// Shortens a text to the length that is kept in the state.
 pub(crate) fn cut(text: &str) -> String {
     nines_proto::ctl::cut(text, MAX_TEXT).to_owned()
 }

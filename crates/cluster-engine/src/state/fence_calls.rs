@@ -13,7 +13,8 @@ use crate::lock::{CallId, Refusal};
 const MAX_WAITING: usize = 16;
 
 impl State {
-    /// Applies a call about fencing. Any other call is handed back unchanged in `Err`.
+    /// Applies a call about fencing, and returns `Ok`. Any other call is handed back unchanged in `Err`, for the caller
+    /// to apply.
     pub(super) fn fence_op(&mut self, id: CallId, time: u64, op: Op, results: &mut Results<'_>) -> Result<(), Op> {
         let result = match op {
             Op::Fence { node, name, who, why } => {
@@ -75,12 +76,12 @@ impl State {
     ) {
         let refuse = |kind, message: String| Err(Refusal::new(kind, format!("{name}: {message}")));
         let record = self.members.get(&node);
-        let others = self.members.iter().any(|(other, member)| *other != node && member.is_present());
+        let has_other_members = self.members.iter().any(|(other, member)| *other != node && member.is_present());
         let refusal = if self.configured.lacks(node) {
             // The node was removed after the call was made. It has no fence devices any more, and no name that an
             // administrator could use to acknowledge the fencing.
             refuse(ErrorKind::Unknown, "the node is no longer in cluster.conf".into())
-        } else if node == call.node || !others {
+        } else if node == call.node || !has_other_members {
             refuse(ErrorKind::Invalid, "a host does not fence itself: ask on another member".into())
         } else if record.is_some_and(|member| member.is_fenced()) {
             refuse(ErrorKind::Invalid, "the node is already fenced, and has not come back since".into())

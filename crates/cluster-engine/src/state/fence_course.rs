@@ -15,6 +15,7 @@ fn announce_fenced(operation: &Operation, boot: String, how: String, results: &m
     results.answer(waiting, &Ok(Value::Fenced { operation: number.0 }));
 }
 
+/// A request to fence the run `incarnation` of a node.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wanted<'a> {
     pub node: NodeId,
@@ -30,18 +31,16 @@ impl State {
     /// Begins to fence a lost node that holds something, or a node that never joined, if that is still needed.
     pub(super) fn fence_asked(&mut self, asked: Wanted<'_>, results: &mut Results<'_>) {
         let Wanted { node, incarnation, .. } = asked;
-        let wanted = match self.members.get(&node) {
-            Some(member) => {
-                member.incarnation == incarnation
-                    && match member.standing {
-                        Standing::Absent => true,
-                        Standing::Lost => self.protected(node),
-                        Standing::Member | Standing::Left | Standing::Fenced => false,
-                    }
-            }
+        let is_needed = match self.members.get(&node) {
+            Some(member) if member.incarnation != incarnation => false,
+            Some(member) => match member.standing {
+                Standing::Absent => true,
+                Standing::Lost => self.protected(node),
+                Standing::Member | Standing::Left | Standing::Fenced => false,
+            },
             None => incarnation == Incarnation::NONE,
         };
-        if wanted && self.fencing.pending(node).is_none() && !self.configured.lacks(node) {
+        if is_needed && self.fencing.pending(node).is_none() && !self.configured.lacks(node) {
             self.begin_fence(asked, Vec::new(), results);
         }
     }
@@ -109,7 +108,8 @@ impl State {
                 results.news(News::Failed { node, operation, attempts, what: what.clone() });
                 // An administrator asked to fence a live member, and the attempt failed. That is not retried.
                 if member.is_some_and(|member| member.is_present()) {
-                    self.void(node, &format!("it is a member and could not be fenced: {what}"), time, results);
+                    let why = format!("it is a member and could not be fenced: {what}");
+                    self.cancel_fencing(node, &why, time, results);
                 }
             }
             Ended::Agent { method, by, what } => {
@@ -186,7 +186,7 @@ impl State {
     }
 
     /// Cancels the pending operation on `node`, if there is one, because it is no longer needed.
-    pub(super) fn void(&mut self, node: NodeId, why: &str, time: u64, results: &mut Results<'_>) {
+    pub(super) fn cancel_fencing(&mut self, node: NodeId, why: &str, time: u64, results: &mut Results<'_>) {
         let Some(operation) = self.fencing.close(node, FenceEnd::Void, time) else { return };
         let number = operation.number;
         self.audit.record(time, "fence-void", &operation.name, "leader", &format!("operation {number}: {why}"));
@@ -212,14 +212,15 @@ impl State {
             return false;
         }
         let Some(member) = self.members.get(&node) else {
-            self.void(node, "it has joined", time, results);
+            self.cancel_fencing(node, "it has joined", time, results);
             return true;
         };
-        if member.is_fenced() && member.boot == boot || self.is_held_firmly(node) {
+        let is_fenced_boot = member.is_fenced() && member.boot == boot;
+        if is_fenced_boot || self.is_held_firmly(node) {
             return false;
         }
         if member.incarnation == Incarnation::NONE || member.boot == boot {
-            self.void(node, "it came back before it was fenced", time, results);
+            self.cancel_fencing(node, "it came back before it was fenced", time, results);
         } else if let Some(operation) = self.fencing.close(node, FenceEnd::Returned, time) {
             let number = operation.number;
             let how = "its host has booted anew".to_owned();

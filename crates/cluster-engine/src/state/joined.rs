@@ -1,4 +1,5 @@
-//! What changes when a node joins, or when a node of a pair goes on alone.
+//! Applies two commands of the log to the replicated state: that a node has joined, and that a node of a pair has gone
+//! on alone. Both may free the locks and keys of a run that has ended.
 
 use cluster_conf::NodeId;
 use nines_proto::ctl::FenceEnd;
@@ -10,6 +11,7 @@ use crate::lock::Decided;
 use crate::log::Forced;
 
 impl State {
+    /// Applies [`super::Command::Joined`], which explains the arguments.
     #[allow(clippy::too_many_arguments)] // the fields of one command
     pub(super) fn joined(
         &mut self,
@@ -49,7 +51,8 @@ impl State {
         let armed = !rebooted && known.is_some_and(|member| member.armed);
         let restarts_long = armed && known.is_some_and(|member| member.restarts_long);
         // An unfencing counts only for its own boot, because a late fence agent may have closed the port since.
-        let unfenced = known.and_then(|member| member.unfenced.clone()).filter(|of| *of == boot);
+        let last_unfenced = known.and_then(|member| member.unfenced.clone());
+        let unfenced = if last_unfenced.as_ref() == Some(&boot) { last_unfenced } else { None };
         let next_seq = match known {
             Some(member) if !restarted => member.next_seq,
             _ => 1,
@@ -85,6 +88,13 @@ impl State {
         effects.push(Effect::Joined { node, incarnation, restarted });
     }
 
+    /// How often a node of a pair has gone on alone.
+    pub(crate) fn forced_epoch(&self) -> u64 {
+        let (epoch, _) = self.forced;
+        epoch
+    }
+
+    /// Applies [`super::Command::Forced`]: records that the survivor's peer is fenced.
     pub(super) fn went_on_alone(
         &mut self,
         forced: &Forced,
@@ -92,7 +102,7 @@ impl State {
         decided: &mut Vec<Decided>,
         effects: &mut Vec<Effect>,
     ) {
-        if forced.epoch <= self.forced.0 {
+        if forced.epoch <= self.forced_epoch() {
             return;
         }
         self.forced = (forced.epoch, forced.node);

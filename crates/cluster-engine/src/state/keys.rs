@@ -34,7 +34,8 @@ pub struct Entry {
     pub owner: Option<Owner>,
 }
 
-/// The result of a node's call: the call's number, the new revision, and the reason if the call was refused.
+/// The result of a node's call: the call's number, the new revision, and the reason if the call was refused. Snapshots
+/// store it as a JSON array.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Ended(u64, u64, Option<ErrorKind>);
 
@@ -48,9 +49,11 @@ pub struct Keys {
     events: VecDeque<KeyEvent>,
     /// The revision of the newest change that is not kept any more.
     forgotten: u64,
+    /// The results of each node's last calls, oldest first.
     results: BTreeMap<NodeId, VecDeque<Ended>>,
     /// An index of the keys by owner, to find the keys of a closed connection without searching all keys.
     owned: BTreeMap<Owner, BTreeSet<String>>,
+    /// The size of all keys and values in `entries`, and of those in `events`.
     bytes: usize,
     event_bytes: usize,
 }
@@ -237,8 +240,12 @@ impl Keys {
     /// How `node`'s call `seq` ended, if that is still kept.
     #[must_use]
     pub fn result(&self, node: NodeId, seq: u64) -> Option<Result<u64, ErrorKind>> {
-        let Ended(_, revision, refused) = self.results.get(&node)?.iter().rev().find(|ended| ended.0 == seq)?;
-        Some(refused.map_or(Ok(*revision), Err))
+        let results = self.results.get(&node)?;
+        let Ended(_, revision, refused) = results.iter().rev().find(|Ended(number, ..)| *number == seq)?;
+        match refused {
+            Some(kind) => Some(Err(*kind)),
+            None => Some(Ok(*revision)),
+        }
     }
 
     fn remove(&mut self, key: &str) -> bool {

@@ -1,4 +1,5 @@
-//! The log's record of a node.
+//! What the replicated state records about each node: whether it is a member, which run of its daemon has joined, and
+//! whether its watchdog is armed.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,13 +22,16 @@ pub enum Standing {
     Fenced,
 }
 
+/// The record of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Record", into = "Record")]
 pub struct MemberRecord {
     pub standing: Standing,
     /// When `standing` last changed, in seconds since 1970.
     pub since: u64,
+    /// The last run that has joined.
     pub incarnation: Incarnation,
+    /// The boot id of the host during that run.
     pub boot: String,
     /// The name of the node's log on its disk. If a node starts over with an empty log, the name is a different one.
     pub store: String,
@@ -37,7 +41,7 @@ pub struct MemberRecord {
     pub armed: bool,
     /// Why the node is kept out of the cluster, although it may be up.
     pub held: Option<Hold>,
-    /// Whether an administrator allowed the node to join with the leftovers that it reports.
+    /// Whether an administrator allowed the node to join although guests or volumes are already active on it.
     pub waived: bool,
     /// The boot for which the node's unfence agents have succeeded. Cleared when the node is lost or fenced.
     pub unfenced: Option<String>,

@@ -54,6 +54,7 @@ pub struct State {
     /// How often a node of a pair has gone on alone, and which node did so last.
     #[serde(default)]
     pub forced: (u64, NodeId),
+    /// The change of the watchdog's `quorum_grace` that is under way.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace: Option<GraceChange>,
     /// The log has had such a change. Only nodes of 0.6.0 test it.
@@ -114,6 +115,7 @@ impl State {
         serde_json::to_vec(self)
     }
 
+    /// Applies one command of the log, and appends to `effects` what the engine has to do about it.
     pub fn apply(&mut self, command: Command, effects: &mut Vec<Effect>) {
         let mut decided = Vec::new();
         match command {

@@ -1,4 +1,5 @@
-//! Whether a call is accepted. That depends on who sent it, and on how many calls already wait.
+//! Decides whether a call, which is a request of a client on the control socket, is accepted. That depends on who sent
+//! it, and on how many calls already wait. The limits keep clients from filling the daemon's memory.
 
 use std::collections::BTreeSet;
 

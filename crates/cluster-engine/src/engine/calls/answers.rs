@@ -1,4 +1,5 @@
-//! Answers clients. Also ends all calls of a closed connection, and all calls that can no longer be decided.
+//! Builds the answers to the calls of clients. Also cleans up the calls that will get no decision: those of a closed
+//! connection, and all calls when the daemon stops.
 
 use nines_proto::ctl::{Answer, ErrorKind, Failure, KeyOwner, Value};
 
@@ -36,7 +37,13 @@ impl Calls {
     /// Removes the waiting calls for which `ends` is true, and returns each with its number.
     fn take_waiting(&mut self, ends: impl Fn(&Waiting) -> bool) -> Vec<(u64, Waiting)> {
         let seqs: Vec<u64> = self.waiting.iter().filter(|(_, call)| ends(call)).map(|(seq, _)| *seq).collect();
-        seqs.into_iter().filter_map(|seq| Some((seq, self.waiting.remove(&seq)?))).collect()
+        let mut taken = Vec::new();
+        for seq in seqs {
+            if let Some(call) = self.waiting.remove(&seq) {
+                taken.push((seq, call));
+            }
+        }
+        taken
     }
 
     /// Tells the clients that asked this node to leave that it has left.
@@ -49,14 +56,14 @@ impl Calls {
     pub fn close(&mut self, now: Now, view: &View, connection: u64) {
         self.early.close(connection);
         self.watches.close(connection);
-        let mut owning = false;
+        let mut has_asked_for_lock = false;
         for (seq, call) in self.take_waiting(|call| call.connection == connection) {
             if let Op::Lock { resource, .. } | Op::Convert { resource, .. } = call.op {
-                owning = true;
+                has_asked_for_lock = true;
                 self.submit(now, Op::Withdraw { resource, call: seq });
             }
         }
-        if owning || self.may_hold(view, connection) {
+        if has_asked_for_lock || self.may_hold(view, connection) {
             self.submit(now, Op::Close { connection });
         }
     }

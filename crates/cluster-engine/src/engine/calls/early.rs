@@ -13,12 +13,15 @@ const MAX_EARLY: usize = 1024;
 
 /// The calls in their order of arrival.
 #[derive(Debug, Default)]
-pub struct Early(Vec<EarlyCall>);
+pub struct Early {
+    queue: Vec<EarlyCall>,
+}
 
 #[derive(Debug)]
 struct EarlyCall {
     caller: Caller,
     call: Call,
+    /// When the caller's time to wait ends, in milliseconds. `None`: the call has no such limit.
     deadline: Option<u64>,
 }
 
@@ -32,29 +35,32 @@ pub(crate) fn may_grant(request: &Request) -> bool {
 }
 
 /// Whether the caller prefers an immediate refusal to waiting.
-fn is_impatient(request: &Request) -> bool {
-    !matches!(request, Request::Lock { wait_ms, .. } if *wait_ms != Some(0))
+fn refuses_to_wait(request: &Request) -> bool {
+    match request {
+        Request::Lock { wait_ms, .. } => *wait_ms == Some(0),
+        _ => true,
+    }
 }
 
 impl Early {
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.queue.is_empty()
     }
 
     /// Whether this queue has a call of `connection`.
     pub fn is_of(&self, connection: u64) -> bool {
-        self.0.iter().any(|early| early.caller.connection == connection)
+        self.queue.iter().any(|early| early.caller.connection == connection)
     }
 
     pub fn close(&mut self, connection: u64) {
-        self.0.retain(|early| early.caller.connection != connection);
+        self.queue.retain(|early| early.caller.connection != connection);
     }
 
     /// Removes a call from the queue. Returns whether it was queued.
     pub fn cancel(&mut self, connection: u64, id: u64) -> bool {
-        let before = self.0.len();
-        self.0.retain(|early| (early.caller.connection, early.call.id) != (connection, id));
-        self.0.len() < before
+        let before = self.queue.len();
+        self.queue.retain(|early| early.caller.connection != connection || early.call.id != id);
+        self.queue.len() < before
     }
 }
 
@@ -63,7 +69,7 @@ impl Calls {
     pub fn keep_early(&mut self, now: Now, view: &View, caller: &Caller, call: Call) -> Result<Reply, Refused> {
         let name = subject(&call.request).unwrap_or_default();
         self.has_room(view, caller.connection, name)?;
-        if self.early.0.len() >= MAX_EARLY {
+        if self.early.queue.len() >= MAX_EARLY {
             return Err((
                 ErrorKind::Busy,
                 format!("{name}: too many requests: {MAX_EARLY} are already waiting on this host"),
@@ -73,7 +79,7 @@ impl Calls {
             Request::Lock { wait_ms: Some(wait), .. } => Some(now.ms.saturating_add(*wait)),
             _ => None,
         };
-        self.early.0.push(EarlyCall { caller: caller.clone(), call, deadline });
+        self.early.queue.push(EarlyCall { caller: caller.clone(), call, deadline });
         Ok(Reply::Later)
     }
 
@@ -86,18 +92,18 @@ impl Calls {
     /// do not want to wait are refused too.
     pub fn check_early(&mut self, now: Now, reason: Option<&Refused>) -> Vec<Action> {
         let mut actions = Vec::new();
-        for EarlyCall { caller, call, deadline } in std::mem::take(&mut self.early.0) {
+        for EarlyCall { caller, call, deadline } in std::mem::take(&mut self.early.queue) {
             let name = subject(&call.request).map(|subject| format!("{subject}: ")).unwrap_or_default();
             match (reason, deadline) {
-                (Some((kind, reason)), _) if is_impatient(&call.request) => {
+                (Some((kind, reason)), _) if refuses_to_wait(&call.request) => {
                     actions.push(Action::refuse(caller.connection, call.id, *kind, format!("{name}{reason}")));
                 }
-                (_, Some(deadline)) if now.ms >= deadline && !is_impatient(&call.request) => {
+                (_, Some(deadline)) if now.ms >= deadline && !refuses_to_wait(&call.request) => {
                     let reason = reason.map(|(_, reason)| format!(", {reason}")).unwrap_or_default();
                     let message = format!("{name}the time to wait has passed{reason}");
                     actions.push(Action::refuse(caller.connection, call.id, ErrorKind::Timeout, message));
                 }
-                _ => self.early.0.push(EarlyCall { caller, call, deadline }),
+                _ => self.early.queue.push(EarlyCall { caller, call, deadline }),
             }
         }
         actions
@@ -106,7 +112,7 @@ impl Calls {
     /// Removes and returns the early calls, which can be handled now. Each keeps the rest of its timeout.
     pub fn take_early(&mut self, now: Now) -> Vec<(Caller, Call)> {
         let mut calls = Vec::new();
-        for EarlyCall { caller, mut call, deadline } in std::mem::take(&mut self.early.0) {
+        for EarlyCall { caller, mut call, deadline } in std::mem::take(&mut self.early.queue) {
             if let Request::Lock { wait_ms: Some(wait), .. } = &mut call.request
                 && let Some(deadline) = deadline
                 && *wait > 0
@@ -120,7 +126,7 @@ impl Calls {
 
     /// Refuses all early calls, because nothing else can answer them any more.
     pub fn refuse_early(&mut self, kind: ErrorKind, message: &str) -> Vec<Action> {
-        let calls = std::mem::take(&mut self.early.0).into_iter();
+        let calls = std::mem::take(&mut self.early.queue).into_iter();
         calls.map(|early| Action::refuse(early.caller.connection, early.call.id, kind, message)).collect()
     }
 }

@@ -1,4 +1,5 @@
-//! Describes the owners and holders of locks for clients.
+//! Describes the holders of locks for clients. The lock table knows nodes only by their ids. A client gets their names,
+//! and, when it is refused a lock, a sentence that says who is in its way.
 
 use nines_proto::ctl::{Failure, LockHolder, utc};
 
@@ -17,6 +18,7 @@ impl View {
         Owner { node: self.me(), connection, session: session.map(str::to_owned) }
     }
 
+    /// Converts holders to the form that clients get, with the names of their nodes.
     pub(crate) fn named(&self, holders: &[Holder]) -> Vec<LockHolder> {
         holders
             .iter()

@@ -1,4 +1,5 @@
-//! Calls about keys and about the audit log, and calls that wait for a change of either.
+//! The calls of clients that read the key-value store or the audit log, and the calls that wait for a change of either.
+//! They are answered from this node's copy of the replicated state.
 
 use nines_proto::ctl::{AuditRecord, ErrorKind, KeyEntry, KeyEvent, MAX_LINE, Value};
 
@@ -32,18 +33,19 @@ struct Watch {
 
 #[derive(Debug)]
 enum Wants {
-    /// Changes after this revision, of keys that begin with this prefix.
-    Changes(String, u64),
-    /// Audit records after this number.
-    Records(u64),
+    /// Changes after the revision `after`, of keys that begin with `prefix`.
+    Changes { prefix: String, after: u64 },
+    /// Audit records after the number `after`.
+    Records { after: u64 },
 }
 
 impl Wants {
+    /// What the call is about, for an error message.
     fn name(&self) -> &str {
         match self {
-            Self::Changes(prefix, _) if !prefix.is_empty() => prefix,
-            Self::Changes(..) => "keys",
-            Self::Records(_) => "the audit log",
+            Self::Changes { prefix, .. } if !prefix.is_empty() => prefix,
+            Self::Changes { .. } => "keys",
+            Self::Records { .. } => "the audit log",
         }
     }
 
@@ -51,11 +53,11 @@ impl Wants {
     /// checked once are not checked again.
     fn find_news(&mut self, state: &State) -> Option<Result<Value, Refused>> {
         let (prefix, after) = match self {
-            Self::Records(after) => {
+            Self::Records { after } => {
                 let found = records(state, *after);
                 return if found.is_empty() { None } else { Some(Ok(Value::Log(found))) };
             }
-            Self::Changes(prefix, after) => (prefix, after),
+            Self::Changes { prefix, after } => (prefix, after),
         };
 
         let keys = &state.keys;
@@ -101,7 +103,7 @@ impl Watches {
     /// Removes the call `id`. Returns whether it was waiting for a change.
     pub fn cancel(&mut self, connection: u64, id: u64) -> bool {
         let before = self.list.len();
-        self.list.retain(|watch| (watch.connection, watch.id) != (connection, id));
+        self.list.retain(|watch| watch.connection != connection || watch.id != id);
         before > self.list.len()
     }
 
@@ -122,7 +124,7 @@ impl Calls {
         prefix: String,
         after: u64,
     ) -> Result<Reply, Refused> {
-        self.watch(view, Watch { connection, id, wants: Wants::Changes(prefix, after) })
+        self.watch(view, Watch { connection, id, wants: Wants::Changes { prefix, after } })
     }
 
     /// The audit records after number `after`. If there are none and `wait` is set, the call waits for the next record.
@@ -135,7 +137,7 @@ impl Calls {
         wait: bool,
     ) -> Result<Reply, Refused> {
         if wait {
-            return self.watch(view, Watch { connection, id, wants: Wants::Records(after) });
+            return self.watch(view, Watch { connection, id, wants: Wants::Records { after } });
         }
         Ok(Reply::Now(Value::Log(records(&view.state, after))))
     }

@@ -1,4 +1,5 @@
-//! The calls of this node's clients that are not answered yet.
+//! Keeps track of calls, the requests of this node's clients, until they are answered. A call that changes something,
+//! such as a request for a lock, is decided by the replicated log.
 //!
 //! The node numbers its calls and proposes them in order. When the leader changes, or when no call gets into the log
 //! for a while, the node proposes again all calls that the log lacks. The replicated state applies each number once,
@@ -34,11 +35,14 @@ pub(super) use request::{about, invalid};
 const MAX_IN_FLIGHT: u64 = 1024;
 const MAX_PER_ENTRY: usize = 256;
 
+/// A call whose client waits for the answer.
 #[derive(Debug, Clone)]
 pub(crate) struct Waiting {
     pub connection: u64,
+    /// The client's own number for the call, which the answer repeats.
     pub id: u64,
     pub op: Op,
+    /// When the call times out, in milliseconds.
     pub deadline: Option<u64>,
     /// Set while the call is being withdrawn: the error that the caller gets, unless the call was granted first.
     /// `Calls::waiting` then lists the call under the number of the withdrawing operation.
@@ -48,6 +52,7 @@ pub(crate) struct Waiting {
 /// A call that may not be in the log yet.
 #[derive(Debug, Clone)]
 pub struct Submitted {
+    /// The node's number for the call.
     pub seq: u64,
     /// Seconds since 1970.
     pub time: u64,
@@ -57,7 +62,7 @@ pub struct Submitted {
 #[derive(Debug, Default)]
 pub struct Calls {
     last_seq: u64,
-    /// In the order of their numbers.
+    /// The calls that the log has not applied yet, in the order of their numbers.
     unapplied: VecDeque<Submitted>,
     unapplied_bytes: usize,
     /// The number of the last call proposed to the present leader.
@@ -122,6 +127,7 @@ impl Calls {
         }
     }
 
+    /// Marks all calls that the log lacks as unsent, so that they are proposed again.
     pub fn new_leader(&mut self) {
         self.sent = self.unapplied.front().map_or(self.last_seq, |first| first.seq - 1);
     }
@@ -155,6 +161,7 @@ impl Calls {
         self.waiting.values().any(|call| matches!(call.op, Op::Leave(_)))
     }
 
+    /// Records that the calls up to `seq` have been proposed.
     pub fn sent(&mut self, now: Now, seq: u64) {
         if self.sent < seq {
             self.sent = seq;

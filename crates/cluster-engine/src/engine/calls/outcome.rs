@@ -1,5 +1,5 @@
 //! Reads the result of this node's calls from the replicated state. This is needed when the node did not see the
-//! decision itself, or has withdrawn the call.
+//! decision itself, because it has loaded a snapshot instead of the log entries, or when it has withdrawn the call.
 
 use nines_proto::ctl::{ErrorKind, FenceEnd, Value};
 

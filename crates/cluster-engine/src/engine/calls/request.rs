@@ -71,18 +71,22 @@ pub(crate) fn invalid(request: &Request) -> Option<String> {
 }
 
 fn is_no_key(text: &str) -> bool {
-    text.len() > MAX_KEY || text.chars().any(|c| c.is_control() || c == ' ')
+    text.len() > MAX_KEY || has_blank_or_control(text)
+}
+
+fn has_blank_or_control(text: &str) -> bool {
+    text.chars().any(|c| c.is_control() || c == ' ')
 }
 
 fn invalid_lock(request: &Request) -> Option<String> {
     let resource = resource(request)?;
-    if resource.is_empty() || resource.len() > MAX_RESOURCE || resource.chars().any(|c| c.is_control() || c == ' ') {
+    if resource.is_empty() || resource.len() > MAX_RESOURCE || has_blank_or_control(resource) {
         return Some(format!("`{resource}' is not a resource name: 1 to {MAX_RESOURCE} bytes, no blanks"));
     }
     if let Request::Lock { session: Some(session), .. }
     | Request::Convert { session: Some(session), .. }
     | Request::Unlock { session: Some(session), .. } = request
-        && (session.is_empty() || session.len() > MAX_SESSION || session.chars().any(|c| c.is_control() || c == ' '))
+        && (session.is_empty() || session.len() > MAX_SESSION || has_blank_or_control(session))
     {
         return Some(format!("{resource}: `{session}' is not a session's name: 1 to {MAX_SESSION} bytes, no blanks"));
     }

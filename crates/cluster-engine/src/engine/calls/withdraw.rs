@@ -1,9 +1,9 @@
 //! Calls that end before they are decided: at their deadline, or because the caller cancels them.
 //!
 //! Most of these calls are answered at once and withdrawn afterwards: a lock that was granted in the meantime is
-//! released. A conversion that gives up rights is different, because it cannot be undone once it is granted. Such a
-//! conversion can be waiting: from PR to CW, or back, it may have to wait for other holders. So it is withdrawn first,
-//! and then its caller is told what the log has decided.
+//! released. A conversion (the change of a held lock's mode) that gives up rights is different, because it cannot be
+//! undone once it is granted. Such a conversion can be waiting: from the mode PR to CW, or back, it may have to wait
+//! for other holders. So it is withdrawn first, and then its caller is told what the log has decided.
 
 use nines_proto::ctl::{ErrorKind, Failure, Mode};
 
@@ -21,7 +21,7 @@ fn can_end(op: &Op) -> bool {
 }
 
 /// Whether the caller wants to be refused, rather than wait, while the cluster cannot decide calls.
-fn is_impatient(op: &Op) -> bool {
+fn refuses_to_wait(op: &Op) -> bool {
     match op {
         Op::Lock { now_or_never, .. } | Op::Convert { now_or_never, .. } => *now_or_never,
         Op::Get { .. } | Op::Keys { .. } => true,
@@ -40,7 +40,7 @@ impl Calls {
         let mut ended = Vec::new();
         for (seq, call) in &self.waiting {
             let is_late = call.deadline.is_some_and(|deadline| now.ms >= deadline);
-            let cannot_wait = blocked.is_some() && is_impatient(&call.op);
+            let cannot_wait = blocked.is_some() && refuses_to_wait(&call.op);
             if (is_late || cannot_wait) && call.given_up.is_none() {
                 ended.push((*seq, view.timeout_failure(call, blocked)));
             }
@@ -54,7 +54,7 @@ impl Calls {
     }
 
     /// Ends the call `seq`, and answers it with `failure`. A call that cannot be undone is withdrawn first. Its answer
-    /// is a success if the log granted it before the withdrawal.
+    /// is a success if the log granted it before the withdrawal. Returns the answer, if it is given at once.
     fn give_up(&mut self, now: Now, view: &View, seq: u64, failure: Failure) -> Option<Action> {
         if let Some(call) = self.waiting.get_mut(&seq).filter(|call| call.given_up.is_some()) {
             call.given_up = Some(failure);
@@ -103,7 +103,7 @@ impl Calls {
     /// Withdraws the call `id` of `connection`. Returns its answer, if it is answered at once.
     pub fn cancel(&mut self, now: Now, view: &View, connection: u64, id: u64) -> Result<Option<Action>, Refused> {
         let cancelled = failure(ErrorKind::Cancelled, "cancelled by the caller");
-        let asked = |call: &Waiting| (call.connection, call.id) == (connection, id);
+        let asked = |call: &Waiting| call.connection == connection && call.id == id;
         if let Some((seq, call)) = self.waiting.iter().find(|(_, call)| asked(call)) {
             if !can_end(&call.op) {
                 let message = format!("call {id} cannot be withdrawn: it is answered when it is decided");

@@ -18,6 +18,7 @@ fn next_job(methods: Vec<Method>, attempts: u32, answered: bool) -> job::Action 
     if attempts.is_multiple_of(3) || answered {
         return job::Action::Fence(methods);
     }
+    // The query goes to one method, and the methods take turns.
     let method = methods.into_iter().cycle().nth(attempts as usize);
     job::Action::Test(method.into_iter().collect(), false)
 }
@@ -51,8 +52,11 @@ pub(crate) struct RetryDelays {
 }
 
 impl Fencer {
+    /// Whether this host's agents are running for the operation.
     pub fn runs(&self, operation: OperationId) -> bool {
-        self.jobs.values().any(|purpose| matches!(purpose, Purpose::Fence { of, .. } if of.operation == operation))
+        self.jobs
+            .values()
+            .any(|purpose| matches!(purpose, Purpose::Fence { target, .. } if target.operation == operation))
     }
 
     /// Forgets the earlier attempts, because the operation has ended, or a new one begins under the same number.
@@ -67,27 +71,27 @@ impl Fencer {
     }
 
     /// Begins the next attempt to fence the target, and returns the job for the agents.
-    pub fn attempt(&mut self, of: Target, name: String, methods: Vec<Method>) -> Action {
-        let attempts = self.attempts.entry(of.operation).or_default();
-        let action = next_job(methods, of.attempts, attempts.answered);
+    pub fn attempt(&mut self, target: Target, name: String, methods: Vec<Method>) -> Action {
+        let attempts = self.attempts.entry(target.operation).or_default();
+        let action = next_job(methods, target.attempts, attempts.answered);
         attempts.answered = false;
-        let asks = matches!(action, job::Action::Test(..));
-        let number = self.begin(Purpose::Fence { of, asks });
+        let is_query = matches!(action, job::Action::Test(..));
+        let number = self.begin(Purpose::Fence { target, is_query });
         Action::Fence(Job { number, node: name, action })
     }
 
-    /// Records the end of an attempt, and returns its result. An answered status query (`asks`) is not a result: the
-    /// real attempt follows it.
+    /// Records the end of an attempt, and returns its result. An answered status query (`is_query`) is not a result:
+    /// the real attempt follows it.
     pub fn attempted(
         &mut self,
         now: Now,
         operation: OperationId,
-        asks: bool,
+        is_query: bool,
         end: End,
         delays: RetryDelays,
     ) -> Option<End> {
         let has_failed = matches!(end, End::Failed { .. });
-        let is_status = asks && !has_failed;
+        let is_status = is_query && !has_failed;
         // Nothing is kept for an operation that ended while its agents ran.
         if let Some(attempts) = self.attempts.get_mut(&operation) {
             let delay = if is_status { delays.after_status_ms } else { delays.after_failure_ms };
@@ -100,13 +104,13 @@ impl Fencer {
 
     /// Whether another host should try, because this host has failed 3, 6, 12, ... times. Perhaps the agents are not
     /// installed here, or this host does not reach the devices.
-    pub fn gives_up(&self, operation: OperationId) -> bool {
+    pub fn should_hand_over(&self, operation: OperationId) -> bool {
         let failures = self.attempts.get(&operation).map_or(0, |attempts| attempts.failures);
         failures.is_multiple_of(3) && (failures / 3).is_power_of_two()
     }
 
-    /// Lets this host retry the fencing after it gave up, in case no other host takes over.
-    pub fn goes_on(&mut self, operation: OperationId) {
+    /// Counts the hand-over like a failure, so that this host tries again if no other host takes over.
+    pub fn note_hand_over(&mut self, operation: OperationId) {
         self.attempts.entry(operation).or_default().failures += 1;
     }
 }

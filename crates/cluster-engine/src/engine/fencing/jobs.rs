@@ -1,4 +1,5 @@
-//! Decides when the agents that fence lost nodes run, and reports their results to the log.
+//! Decides when the leader runs the fence agents for the operations that are pending in the log, and reports their
+//! results to the log. Only the leader runs them. If it cannot, it hands the leadership to another node.
 
 use cluster_conf::NodeId;
 use cluster_conf::job::End;
@@ -17,10 +18,10 @@ impl Fencer {
     /// power-off, and another power-off does not change that.
     pub fn start_agents(&mut self, now: Now, view: &View, leases: &Leases) -> (Vec<Action>, Option<NodeId>) {
         let mut jobs = Vec::new();
-        let mut heir = None;
+        let mut next_leader = None;
         // A seal would cut the agents off.
         if leases.is_sealed() {
-            return (jobs, heir);
+            return (jobs, next_leader);
         }
         for operation in view.state.fencing.all_pending() {
             let Operation { number, node, name, incarnation, attempts, waiting, .. } = operation;
@@ -43,17 +44,20 @@ impl Fencer {
             }
             // A node does not switch itself off. It hands the leadership to another node, which then fences it.
             if node == view.me() {
-                self.hand_over(now, view, &mut heir);
+                self.hand_over(now, view, &mut next_leader);
                 continue;
             }
             let Some(methods) = view.conf.node(node).map(|node| node.methods.clone()) else { continue };
             // A lost node that is heard again will join soon, or is held until an administrator has looked at it.
-            let here = view.present(now, node);
+            let is_heard = view.present(now, node);
             // A node that another node hears is not fenced, because only a network path is broken. The exception is a
             // fencing that a client has requested and waits for.
-            let elsewhere = !here && waiting.is_empty() && view.reached_by(now, node).is_some();
-            let back = !view.is_member(node) && (here || elsewhere);
-            if methods.is_empty() || back || finished || self.spares(now, operation) || !self.is_due(now, number) {
+            let is_heard_elsewhere = !is_heard && waiting.is_empty() && view.reached_by(now, node).is_some();
+            let is_back = !view.is_member(node) && (is_heard || is_heard_elsewhere);
+            if methods.is_empty() || is_back || finished {
+                continue;
+            }
+            if self.postpones(now, operation) || !self.is_due(now, number) {
                 continue;
             }
             if reset_by_watchdog(now, view, leases, operation).is_some() {
@@ -61,41 +65,42 @@ impl Fencer {
                 continue;
             }
             // A new leader would wait for the node's watchdog from the beginning.
-            let is_dying = !view.is_member(node) && view.is_armed(node);
-            if self.gives_up(number) && !is_dying {
-                let is_handed_over = self.hand_over(now, view, &mut heir);
+            let awaits_reset = !view.is_member(node) && view.is_armed(node);
+            if self.should_hand_over(number) && !awaits_reset {
+                let is_handed_over = self.hand_over(now, view, &mut next_leader);
                 if is_handed_over {
-                    self.goes_on(number);
+                    self.note_hand_over(number);
                     continue;
                 }
             }
             let target = Target { operation: number, node, incarnation: *incarnation, attempts: *attempts };
             jobs.push(self.attempt(target, name.clone(), methods));
         }
-        (jobs, heir)
+        (jobs, next_leader)
     }
 
-    /// Sets `heir` to another node that can run the agents. Returns whether a transfer of the leadership is under way,
-    /// begun by this call or an earlier one.
-    fn hand_over(&mut self, now: Now, view: &View, heir: &mut Option<NodeId>) -> bool {
+    /// Sets `next_leader` to another node that can run the agents. Returns whether a transfer of the leadership is
+    /// under way, begun by this call or an earlier one.
+    fn hand_over(&mut self, now: Now, view: &View, next_leader: &mut Option<NodeId>) -> bool {
         if self.handed_over.is_some_and(|at| now.ms < at + view.token_ms) {
             return true;
         }
-        *heir = view.heir().filter(|heir| view.state.fencing.pending(*heir).is_none());
-        if heir.is_some() {
+        // A node that is to be fenced itself is no choice.
+        *next_leader = view.best_next_leader().filter(|node| view.state.fencing.pending(*node).is_none());
+        if next_leader.is_some() {
             self.handed_over = Some(now.ms);
         }
-        heir.is_some()
+        next_leader.is_some()
     }
 
     /// Queues the result of a fencing attempt, to be proposed to the log.
-    pub fn report(&mut self, now: Now, view: &View, of: Target, end: End) {
+    pub fn report(&mut self, now: Now, view: &View, target: Target, end: End) {
         let end = match end {
             End::Done { method, what } => Ended::Agent { method, by: view.name(), what },
-            End::Failed { what } => Ended::Failed { attempt: of.attempts, what },
+            End::Failed { what } => Ended::Failed { attempt: target.attempts, what },
         };
-        let operation = of.operation;
-        let incarnation = of.incarnation;
+        let operation = target.operation;
+        let incarnation = target.incarnation;
         self.results.push(Command::FenceDone { operation, incarnation, end, time: now.unix });
         self.results_sent = None;
     }

@@ -2,8 +2,8 @@
 //! results through the log.
 
 mod attempts;
+mod delays;
 mod jobs;
-mod patience;
 mod report;
 mod unfence;
 
@@ -26,42 +26,43 @@ use unfence::Unfence;
 /// The largest number of fence jobs at the same time. At this limit, calls of clients start no further job.
 const MAX_JOBS: usize = 16;
 
+/// Why a job of fence agents was started. That decides what happens with its result.
 #[derive(Debug, Clone)]
 pub(super) enum Purpose {
     Fence {
-        of: Target,
+        target: Target,
         /// The agents only ask the devices for the node's state.
-        asks: bool,
+        is_query: bool,
     },
+    /// A client's test of the node's devices. `connection` and `id` identify the call that gets the result.
     Test {
         node: NodeId,
+        /// The node is power-cycled. Otherwise its devices are only asked for its state.
         really: bool,
         connection: u64,
         id: u64,
     },
-    Unfence {
-        node: NodeId,
-        boot: String,
-        after: OperationId,
-        caller: Caller,
-        id: u64,
-    },
+    /// A client's request to unfence the boot `boot` of a node. `after` was the newest fencing when the agents started.
+    Unfence { node: NodeId, boot: String, after: OperationId, caller: Caller, id: u64 },
     /// Unfence this host itself, after it has joined.
-    Own,
+    UnfenceSelf,
 }
 
 /// This node's fencing state. It is only in memory, and is lost when the daemon ends.
 #[derive(Debug, Default)]
 pub struct Fencer {
+    /// The number of the job that was started last.
     last_job: u64,
+    /// The jobs that are running, by number.
     jobs: BTreeMap<u64, Purpose>,
     /// What this host has tried, by operation.
     attempts: BTreeMap<OperationId, Attempts>,
     /// Since when this node has been in contact with a majority, without interruption.
     quorate_at: Option<u64>,
-    /// When this node last lost the contact with a majority, and until when the other nodes may take to return after that.
+    /// When this node last lost the contact with a majority.
     inquorate_at: Option<u64>,
-    spared_until: u64,
+    /// After a long outage, lost nodes are not fenced before this time, so that they can return.
+    postponed_until: u64,
     /// When the log recorded each lost node as lost, on this node's clock.
     lost_at: BTreeMap<NodeId, u64>,
     /// Lost nodes that hold a lock for which a client waits. These nodes are fenced sooner.
@@ -70,6 +71,7 @@ pub struct Fencer {
     proposed: BTreeMap<NodeId, u64>,
     /// The results of this node's agents that the log does not have yet.
     results: Vec<Command>,
+    /// When `results` were last proposed.
     results_sent: Option<u64>,
     /// When this node last tried to hand over the leadership, because it must be fenced itself or cannot fence another
     /// node.
@@ -100,11 +102,12 @@ impl Fencer {
         self.jobs.remove(&number)
     }
 
-    /// Whether agents may be switching off the node `of` at this moment.
-    fn is_switching_off(&self, of: NodeId) -> bool {
-        self.jobs
-            .values()
-            .any(|purpose| matches!(purpose, Purpose::Fence { of: target, asks: false } if target.node == of))
+    /// Whether agents may be switching off `node` at this moment.
+    fn is_switching_off(&self, node: NodeId) -> bool {
+        self.jobs.values().any(|purpose| match purpose {
+            Purpose::Fence { target, is_query } => !is_query && target.node == node,
+            _ => false,
+        })
     }
 
     /// Runs with every tick. Records when the majority began, when each node was lost, and which lost nodes hold locks
@@ -125,8 +128,13 @@ impl Fencer {
     /// The commands that a leader has to propose now about the fencing of nodes, each with the node.
     pub fn changes(&self, now: Now, view: &View, leases: &Leases) -> Vec<(NodeId, Command)> {
         let is_due = |node: &NodeId| self.proposed.get(node).is_none_or(|at| now.ms >= at + view.token_ms);
-        let nodes = view.conf.nodes.iter().map(|node| node.id).filter(is_due);
-        nodes.filter_map(|node| Some((node, self.change(now, view, leases, node)?))).collect()
+        let mut changes = Vec::new();
+        for node in view.conf.nodes.iter().map(|node| node.id).filter(is_due) {
+            if let Some(command) = self.change(now, view, leases, node) {
+                changes.push((node, command));
+            }
+        }
+        changes
     }
 
     /// Records that a command about the fencing of `node` is being proposed.
@@ -140,15 +148,17 @@ impl Fencer {
             return if view.is_member(node) { None } else { view.held_back(now, node) };
         }
         let pending = view.state.fencing.pending(node);
-        let due = pending.filter(|pending| !self.spares(now, pending));
-        if let Some(end) = due.and_then(|pending| reset_by_watchdog(now, view, leases, pending)) {
+        if let Some(pending) = pending
+            && !self.postpones(now, pending)
+            && let Some(end) = reset_by_watchdog(now, view, leases, pending)
+        {
             return Some(end);
         }
         if view.present(now, node) {
             return view.held_back(now, node);
         }
         // If another node still hears the silent node, that node is alive: only its path to the leader is broken.
-        if pending.is_some() || now.ms < self.spared_until || view.reached_by(now, node).is_some() {
+        if pending.is_some() || now.ms < self.postponed_until || view.reached_by(now, node).is_some() {
             return None;
         }
         let (incarnation, why) = self.to_be_fenced(now, view, leases, node)?;

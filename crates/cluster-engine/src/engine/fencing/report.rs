@@ -1,4 +1,5 @@
-//! The lists, notes and log messages about fencing that administrators see.
+//! Describes the state of fencing for administrators: the lists of `cluster-fence`, the notes of `cluster-stat`, and
+//! the daemon's log messages. Nothing here changes any state.
 
 use cluster_conf::NodeId;
 use nines_proto::ctl::{FenceNode, FenceOperation, Fences, MemberState, Note, NoteKind, utc};

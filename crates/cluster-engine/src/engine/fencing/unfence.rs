@@ -1,3 +1,5 @@
+//! Unfences this host.
+//!
 //! A fencing can take away more than power: it can also close a switch port. When this host has joined again, it runs
 //! the agents of its own `<unfence>` devices to undo that. It is granted nothing before they have succeeded.
 //!
@@ -21,9 +23,11 @@ use crate::state::fence::OperationId;
 /// The progress of unfencing this host, in this run of the daemon.
 #[derive(Debug, Default)]
 pub struct Unfence {
+    /// This host is known to have access to storage.
     done: bool,
     /// A fencing may have taken away this host's access to storage.
     lost: bool,
+    /// This host's unfence agents are running.
     running: bool,
     /// The number of the newest fencing operation at the time when this host's unfence agents were started.
     after: OperationId,
@@ -60,10 +64,11 @@ impl Fencer {
     /// Whether this host already has access to storage, so that it need not run its unfence agents.
     pub fn has_access(&self, view: &View) -> bool {
         let me = view.me();
-        let lost = self.unfence.lost || view.state.fencing.came_to_nothing(me);
-        view.conf.node(me).is_none_or(|node| node.unfence.is_empty())
-            || view.member(me).is_some_and(|member| member.unfenced.is_some())
-            || !lost && view.state.holds_anything(me)
+        let has_no_devices = view.conf.node(me).is_none_or(|node| node.unfence.is_empty());
+        let is_logged_as_unfenced = view.member(me).is_some_and(|member| member.unfenced.is_some());
+        let may_have_lost_access = self.unfence.lost || view.state.fencing.last_was_cancelled(me);
+        let has_kept_access = !may_have_lost_access && view.state.holds_anything(me);
+        has_no_devices || is_logged_as_unfenced || has_kept_access
     }
 
     /// Starts the agents that unfence this host, unless the daemon stops, a fencing is pending or a retry is not due.
@@ -74,7 +79,7 @@ impl Fencer {
         let devices = view.conf.node(view.me())?.unfence.clone();
         self.unfence.running = true;
         self.unfence.after = view.state.fencing.last();
-        let number = self.begin(Purpose::Own);
+        let number = self.begin(Purpose::UnfenceSelf);
         Some(Action::Fence(Job { number, node: view.name(), action: Task::Unfence(devices) }))
     }
 
@@ -92,7 +97,8 @@ impl Fencer {
         Some(Op::Unfence { node, who, name, devices: Some(view.boot.clone()), after: Some(after) })
     }
 
-    /// Records that the agents failed to unfence this host.
+    /// Records that the agents failed to unfence this host. Returns a log message, unless the reason is the same as
+    /// before.
     pub fn unfence_failed(&mut self, now: Now, view: &View, what: String) -> Option<Action> {
         self.unfence.running = false;
         self.unfence.retry_at = now.ms.saturating_add(ms(view.conf.fence_daemon.override_time));

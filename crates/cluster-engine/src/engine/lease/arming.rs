@@ -1,5 +1,6 @@
-//! This host's watchdog. It is armed before the host is granted its first lock or key, and disarmed when the host has
-//! held nothing for a while.
+//! Decides when this host's watchdog is armed: before the host is granted its first lock or key, and until the host has
+//! held nothing for a while. If an armed host drops out of the cluster, the watchdog resets it. So the others may give
+//! its locks away after a known time.
 
 use super::Leases;
 use crate::engine::{Action, Now, View};
@@ -26,10 +27,13 @@ pub enum Watchdog {
     Disarm,
 }
 
+/// What the daemon has done with the watchdog device.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Guard {
+pub enum DeviceState {
+    /// The device is closed.
     #[default]
     Idle,
+    /// The engine has ordered [`Watchdog::Arm`], and waits for the result.
     Opening,
     Armed,
     /// The watchdog is disarmed as soon as the log has the call with this number.
@@ -49,23 +53,23 @@ impl Leases {
     /// the new settings. A watchdog that the log lists as armed stays open, whatever configuration another node
     /// reports.
     pub fn watchdog_changed(&mut self, now: Now, view: &View) -> Vec<Action> {
-        if self.guard == Guard::Idle || view.is_armed(view.me()) {
+        if self.device == DeviceState::Idle || view.is_armed(view.me()) {
             return Vec::new();
         }
         self.outdated = true;
-        self.open_anew(now, view)
+        self.reopen_watchdog(now, view)
     }
 
     /// Closes the watchdog and arms it again with the new settings, as soon as this host has a lease. If the
     /// configuration has no watchdog any more, closes it at once, because nobody relies on it.
-    pub(super) fn open_anew(&mut self, now: Now, view: &View) -> Vec<Action> {
+    pub(super) fn reopen_watchdog(&mut self, now: Now, view: &View) -> Vec<Action> {
         if view.conf.watchdog.is_none() {
             return self.disarm_for_good();
         }
-        if self.guard != Guard::Armed || !self.has_lease(now, view) {
+        if self.device != DeviceState::Armed || !self.has_lease(now, view) {
             return Vec::new();
         }
-        self.guard = Guard::Idle;
+        self.device = DeviceState::Idle;
         let mut actions = vec![Action::Watchdog(Watchdog::Disarm)];
         actions.extend(self.arm(now, view));
         actions
@@ -77,13 +81,13 @@ impl Leases {
     }
 
     /// Whether the state of the watchdog allows this host to hold locks and keys.
-    pub fn is_guarded(&self, view: &View) -> bool {
-        view.conf.watchdog.is_none() || self.guard == Guard::Armed
+    pub fn watchdog_permits_locks(&self, view: &View) -> bool {
+        view.conf.watchdog.is_none() || self.device == DeviceState::Armed
     }
 
     /// Whether the watchdog is being opened or closed at this moment.
     pub fn is_arming(&self) -> bool {
-        !matches!(self.guard, Guard::Idle | Guard::Armed)
+        !matches!(self.device, DeviceState::Idle | DeviceState::Armed)
     }
 
     /// Arms the watchdog, if this host may do that now.
@@ -91,26 +95,29 @@ impl Leases {
         view.conf.watchdog.as_ref()?;
         let grace = ms(view.own_grace());
         // Before it has joined, this node may use a configuration file that is not in force.
-        if self.guard != Guard::Idle || view.stopping || view.is_leaving() || !view.admitted() {
+        if self.device != DeviceState::Idle || view.stopping || view.is_leaving() || !view.admitted() {
             return None;
         }
-        let until = self.lease_until(now, view).filter(|until| now.ms < *until)?;
-        self.guard = Guard::Opening;
+        let until = self.lease_until(now, view)?;
+        if now.ms >= until {
+            return None;
+        }
+        self.device = DeviceState::Opening;
         self.fed_until = until + grace;
         Some(Action::Watchdog(Watchdog::Arm { until_ms: until + grace }))
     }
 
     /// Handles the result of [`Watchdog::Arm`]. Returns false if no such request was pending.
     pub fn opened(&mut self, now: Now, view: &View, opened: bool) -> bool {
-        if self.guard != Guard::Opening {
+        if self.device != DeviceState::Opening {
             return false;
         }
         if opened {
-            self.guard = Guard::Armed;
+            self.device = DeviceState::Armed;
             self.outdated = false;
             self.idle_since = None;
         } else {
-            self.guard = Guard::Idle;
+            self.device = DeviceState::Idle;
             // Retry soon if a former run left the watchdog armed: unless it is fed, it will reset this host.
             let is_urgent = view.is_armed(view.me()) || self.outdated;
             self.retry_at = now.ms + if is_urgent { URGENT_RETRY_DELAY_MS } else { RETRY_DELAY_MS };
@@ -129,35 +136,36 @@ impl Leases {
             return false;
         }
         let since = *self.idle_since.get_or_insert(now.ms);
-        self.guard == Guard::Armed && (now.ms >= since + self.linger_ms || view.stopping) && view.admitted()
+        let is_time = now.ms >= since + self.linger_ms || view.stopping;
+        self.device == DeviceState::Armed && is_time && view.admitted()
     }
 
     /// Disarms the watchdog later, when the log has applied the call `seq`. That call records the host as not armed.
     pub fn disarm_after(&mut self, seq: u64) {
-        self.guard = Guard::Closing(seq);
+        self.device = DeviceState::Closing(seq);
     }
 
     /// Handles the log's decision on the call `seq`. Returns actions only if that call asked to disarm the watchdog.
     pub fn decided(&mut self, seq: u64, done: bool) -> Option<Vec<Action>> {
-        if self.guard != Guard::Closing(seq) {
+        if self.device != DeviceState::Closing(seq) {
             return None;
         }
         self.idle_since = None;
         if done {
-            self.guard = Guard::Idle;
+            self.device = DeviceState::Idle;
             let mut actions = vec![Action::Watchdog(Watchdog::Disarm)];
             actions.extend(self.withdraw_reset());
             return Some(actions);
         }
-        self.guard = Guard::Armed;
+        self.device = DeviceState::Armed;
         Some(Vec::new())
     }
 
     /// Handles a snapshot that contains this node's calls before number `next`. Returns actions only if one of these
     /// calls asked to disarm the watchdog.
     pub fn restored(&mut self, view: &View, next: u64) -> Option<Vec<Action>> {
-        match self.guard {
-            Guard::Closing(seq) if seq < next => self.decided(seq, !view.is_armed(view.me())),
+        match self.device {
+            DeviceState::Closing(seq) if seq < next => self.decided(seq, !view.is_armed(view.me())),
             _ => None,
         }
     }
@@ -172,8 +180,8 @@ impl Leases {
         }
         self.outdated = false;
         let mut actions = Vec::new();
-        if self.guard != Guard::Idle {
-            self.guard = Guard::Idle;
+        if self.device != DeviceState::Idle {
+            self.device = DeviceState::Idle;
             actions.push(Action::Watchdog(Watchdog::Disarm));
         }
         actions.extend(self.withdraw_reset());
@@ -187,7 +195,10 @@ impl Leases {
 
     /// Whether the watchdog can be disarmed soon, but would stay armed if the daemon ended now.
     pub fn is_disarming(&self, view: &View) -> bool {
-        let idle = !view.state.holds_anything(view.me());
-        matches!(self.guard, Guard::Closing(_)) || self.guard == Guard::Armed && idle
+        match self.device {
+            DeviceState::Closing(_) => true,
+            DeviceState::Armed => !view.state.holds_anything(view.me()),
+            DeviceState::Idle | DeviceState::Opening => false,
+        }
     }
 }

@@ -29,7 +29,8 @@
 //! term in memory is never behind that vote, and the vote is sent only when a restart would find it. A voter may echo to
 //! a leader whose term it then forgets in a crash, but it has not voted for that leader, so no proof counts on it.
 //!
-//! A host may seal itself instead, which the others cannot tell from a reset: see `seal.rs`.
+//! A host may seal itself instead, which means to block its own network traffic. The others cannot tell that from a
+//! reset: see `seal.rs`.
 
 mod arming;
 mod grace;
@@ -45,7 +46,7 @@ use crate::Incarnation;
 use crate::ms;
 use crate::peer::Peer;
 pub use arming::Watchdog;
-use arming::{DISARM_DELAY_MS, Guard};
+use arming::{DISARM_DELAY_MS, DeviceState};
 use seal::Seal;
 pub use seal::{SealCall, Verb};
 
@@ -70,7 +71,7 @@ pub struct Leases {
     echoed: BTreeMap<NodeId, u64>,
     /// For each node, the arrival time of the last ping that this node answered with a lease.
     last_grant: BTreeMap<NodeId, u64>,
-    guard: Guard,
+    device: DeviceState,
     /// The time until which the leases so far allow to feed the watchdog.
     fed_until: u64,
     /// The configuration that has last changed the grace.
@@ -105,7 +106,7 @@ impl Default for Leases {
             leading: None,
             echoed: BTreeMap::new(),
             last_grant: BTreeMap::new(),
-            guard: Guard::Idle,
+            device: DeviceState::Idle,
             fed_until: 0,
             grace_version: 0,
             former_fed_until: None,
@@ -122,7 +123,7 @@ impl Default for Leases {
 
 impl Leases {
     fn is_open(&self) -> bool {
-        matches!(self.guard, Guard::Armed | Guard::Closing(_))
+        matches!(self.device, DeviceState::Armed | DeviceState::Closing(_))
     }
 
     /// Notes when this node begins or ceases to lead. Echoes and grants of an earlier term no longer count.
@@ -142,10 +143,11 @@ impl Leases {
         self.leading?;
         let mut stamps: Vec<u64> = self.echoed.values().copied().chain([now.ms]).collect();
         stamps.sort_unstable();
-        let newest = stamps.into_iter().rev().find(|stamp| {
+        let has_majority = |stamp: &u64| {
             let echoed = self.echoed.iter().filter(|(_, echo)| *echo >= stamp).map(|(node, _)| *node);
             view.raw.raft.prs().has_quorum(&echoed.chain([view.me()]).map(|node| node.0).collect())
-        })?;
+        };
+        let newest = stamps.into_iter().rev().find(has_majority)?;
         Some(newest + view.token_ms)
     }
 
@@ -170,11 +172,12 @@ impl Leases {
     ) -> Option<Action> {
         self.note_leadership(now, view);
         let lease = if view.leads() {
-            let member =
+            let is_member =
                 view.member(from).is_some_and(|member| member.is_present() && member.incarnation == incarnation);
             // A leader must have applied everything that was committed before its term.
-            let current = view.raw.raft.apply_to_current_term();
-            if !member || !current || self.leader_lease(now, view).is_none_or(|until| now.ms >= until) {
+            let is_up_to_date = view.raw.raft.apply_to_current_term();
+            let has_own_lease = self.leader_lease(now, view).is_some_and(|until| now.ms < until);
+            if !is_member || !is_up_to_date || !has_own_lease {
                 return None;
             }
             self.last_grant.insert(from, now.ms);
@@ -218,8 +221,9 @@ impl Leases {
     pub fn dead_by(&self, view: &View, node: NodeId) -> Option<u64> {
         let bound = view.bound_of(node)?;
         let after_election = self.leading?.elected_at + ms(bound.after_election());
-        let granted = self.last_grant.get(&node);
-        Some(granted.map_or(after_election, |at| after_election.max(at + ms(bound.after_lease()))))
+        let Some(granted_at) = self.last_grant.get(&node) else { return Some(after_election) };
+        let after_lease = granted_at + ms(bound.after_lease());
+        Some(after_election.max(after_lease))
     }
 
     /// Runs with every tick: arms or feeds the watchdog, and announces that this host will be reset, or will not.
@@ -244,7 +248,7 @@ impl Leases {
             return Vec::new();
         }
 
-        let mut actions = if self.outdated { self.open_anew(now, view) } else { Vec::new() };
+        let mut actions = if self.outdated { self.reopen_watchdog(now, view) } else { Vec::new() };
         let Some(lease) = self.lease_until(now, view) else { return actions };
         if lease + grace > self.fed_until && !self.seal.is_stuck(now) {
             self.fed_until = lease + grace;
@@ -282,7 +286,11 @@ impl Leases {
     /// joined, or has a new leader, gets its lease with the answer to its next ping.
     pub fn lease_overdue(&self, now: Now, view: &View) -> Option<String> {
         let is_late = self.expected_since.is_some_and(|since| now.ms >= since + view.token_ms);
-        if is_late && !self.is_guarded(view) && !self.has_lease(now, view) { Some(NO_LEASE.to_owned()) } else { None }
+        if is_late && !self.watchdog_permits_locks(view) && !self.has_lease(now, view) {
+            Some(NO_LEASE.to_owned())
+        } else {
+            None
+        }
     }
 
     pub fn notes(&self) -> Vec<Note> {

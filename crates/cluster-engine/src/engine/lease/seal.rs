@@ -1,7 +1,9 @@
-//! Sealing: a host whose lease and grace are over cuts itself off from the world, so that it need not be reset.
+//! Sealing: a host that has dropped out of the cluster blocks its own network traffic, so that its watchdog need not
+//! reset it. Its guests keep their memory, and go on if the host becomes a member again.
 //!
-//! After the bound the other nodes rely on one thing: nothing leaves this host, and nothing reaches its disks. A hook
-//! arranges that, and the engine knows only its verbs. These rules keep the promise:
+//! After the bound (the time by which a lost host counts as reset) the other nodes rely on one thing: nothing leaves
+//! this host, and nothing reaches its disks. An external program, the hook, arranges that. The engine only calls it
+//! with a [`Verb`]. These rules keep the promise:
 //!
 //! * The watchdog is fed past the grace only after a call has found the host sealed. So at the bound the host is sealed
 //!   or reset.
@@ -28,6 +30,7 @@ const RETRY_DELAY_MS: u64 = 1000;
 /// A call of the hook may take this long. So a `prepare` that begins this early does not delay the seal.
 const CALL_TIMEOUT_MS: u64 = 20_000;
 
+/// What the hook is asked to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
     /// Do now what takes time, and change nothing. The result does not count.
@@ -53,6 +56,7 @@ impl SealCall {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Stage {
+    /// The host is not sealed.
     #[default]
     Open,
     /// The watchdog is fed until `until`.
@@ -63,11 +67,17 @@ enum Stage {
     Opening { since: u64 },
 }
 
+/// The call of the hook that is under way.
+#[derive(Debug, Clone, Copy)]
+struct RunningCall {
+    verb: Verb,
+    began: u64,
+}
+
 #[derive(Debug, Default)]
 pub struct Seal {
     stage: Stage,
-    /// The call that is under way, and when it began.
-    call: Option<(Verb, u64)>,
+    call: Option<RunningCall>,
     /// The earliest time of the next `check`, or of another try to unseal.
     next_call_at: u64,
     /// The end of the feeding for which the hook has last been prepared.
@@ -82,9 +92,9 @@ impl Seal {
         if let Stage::Sealed { until, .. } = self.stage { Some(until) } else { None }
     }
 
-    /// Whether nothing keeps this host from the world.
+    /// Whether the host is certainly not sealed, and no call that seals it is under way.
     pub fn is_open(&self) -> bool {
-        self.stage == Stage::Open && self.call.is_none_or(|(verb, _)| verb == Verb::Prepare)
+        self.stage == Stage::Open && self.call.is_none_or(|call| call.verb == Verb::Prepare)
     }
 
     /// Whether this member has failed for too long to remove its seal.
@@ -122,10 +132,10 @@ impl Leases {
         // A seal would cut the agents off, so it comes as late as it can. And without a grace, each election would
         // interrupt the guests.
         let grace = ms(view.own_grace());
-        let respite = if is_fencing { timeout(view) * 3 / 4 } else { (timeout(view) / 2).saturating_sub(grace) };
-        let is_over = self.is_open() && now.ms >= self.fed_until + respite;
-        let is_near =
-            self.is_open() && now.ms + CALL_TIMEOUT_MS >= self.fed_until + respite && !self.has_lease(now, view);
+        let extra_wait = if is_fencing { timeout(view) * 3 / 4 } else { (timeout(view) / 2).saturating_sub(grace) };
+        let seal_at = self.fed_until + extra_wait;
+        let is_over = self.is_open() && now.ms >= seal_at;
+        let is_near = self.is_open() && now.ms + CALL_TIMEOUT_MS >= seal_at && !self.has_lease(now, view);
         let is_due = now.ms >= self.seal.next_call_at;
         let verb = match self.seal.stage {
             Stage::Open if is_over => Verb::Seal,
@@ -148,13 +158,13 @@ impl Leases {
             Stage::Opening { .. } if is_over && !self.seal.is_stuck(now) => Verb::Seal,
             Stage::Sealed { .. } | Stage::Unknown | Stage::Opening { .. } => return Vec::new(),
         };
-        self.seal.call = Some((verb, now.ms));
+        self.seal.call = Some(RunningCall { verb, began: now.ms });
         vec![Action::Seal(SealCall { verb, facts: facts(view) })]
     }
 
     /// Handles the end of a call of the hook.
     pub fn hook_ended(&mut self, now: Now, view: &View, result: Result<(), String>) -> Vec<Action> {
-        let Some((verb, began)) = self.seal.call.take() else { return Vec::new() };
+        let Some(RunningCall { verb, began }) = self.seal.call.take() else { return Vec::new() };
         // The time counts from the start of the call, because the answer may have waited.
         let until = began + timeout(view);
         self.seal.next_call_at = if verb == Verb::Unseal { now.ms + RETRY_DELAY_MS } else { began + timeout(view) / 2 };
@@ -211,6 +221,7 @@ impl Leases {
     }
 }
 
+/// The watchdog's timeout, in milliseconds.
 fn timeout(view: &View) -> u64 {
     view.conf.watchdog.as_ref().map_or(0, |watchdog| ms(watchdog.timeout))
 }

@@ -1,4 +1,5 @@
-//! Calls that read the configuration, change it, or make this node leave.
+//! Handles the requests of `cluster-conf` and `cluster-leave`: to read the configuration, to change it, or to make this
+//! node leave. A change is checked here before it is submitted to the log.
 
 use cluster_conf::{ClusterNode, Conf, without, without_secrets};
 use nines_proto::ctl::{ConfEntry, ConfStored, ErrorKind, Value, utc};
@@ -11,7 +12,7 @@ use crate::state::configured::{Configuration, Leave, Proposed};
 
 /// An update of the configuration that waits until the members have stored it.
 #[derive(Debug)]
-pub struct Asked {
+pub struct PendingUpdate {
     connection: u64,
     id: u64,
     version: u32,
@@ -108,9 +109,9 @@ impl View {
             }
         }
 
-        let away = |node: &&ClusterNode| !self.is_member(node.id);
+        let is_away = |node: &&ClusterNode| !self.is_member(node.id);
         if conf.port != self.conf.port
-            && let Some(node) = conf.nodes.iter().filter(|node| self.conf.node(node.id).is_some()).find(away)
+            && let Some(node) = conf.nodes.iter().filter(|node| self.conf.node(node.id).is_some()).find(is_away)
         {
             let message = format!(
                 "the port changes from {} to {}, and {} is away and would look for the others where they were: start it \
@@ -201,20 +202,20 @@ impl Membership {
     /// Queues the answer to a committed configuration update. The client gets it when the members have stored the file.
     pub fn update_committed(&mut self, now: Now, view: &View, connection: u64, id: u64, version: u32) -> Reply {
         let deadline = now.ms + 2 * view.token_ms + 1000;
-        self.updates.push(Asked { connection, id, version, deadline });
+        self.updates.push(PendingUpdate { connection, id, version, deadline });
         Reply::Later
     }
 
     /// Answers each configuration update when all present members have reported on it, or its deadline has passed.
     pub fn answer_updates(&mut self, now: Now, view: &View) -> Vec<Action> {
         let mut actions = Vec::new();
-        for asked in std::mem::take(&mut self.updates) {
-            match update_answer(now, view, &asked) {
+        for update in std::mem::take(&mut self.updates) {
+            match update_answer(now, view, &update) {
                 Some(nodes) => {
-                    let value = Value::Updated { version: asked.version, nodes };
-                    actions.push(Action::answer(asked.connection, asked.id, Ok(value)));
+                    let value = Value::Updated { version: update.version, nodes };
+                    actions.push(Action::answer(update.connection, update.id, Ok(value)));
                 }
-                None => self.updates.push(asked),
+                None => self.updates.push(update),
             }
         }
         actions
@@ -222,14 +223,14 @@ impl Membership {
 }
 
 /// Which nodes have stored the new version. `None` until all present members have reported or the timeout expires.
-fn update_answer(now: Now, view: &View, asked: &Asked) -> Option<Vec<ConfStored>> {
+fn update_answer(now: Now, view: &View, update: &PendingUpdate) -> Option<Vec<ConfStored>> {
     let mut complete = true;
     let configured = &view.state.configured;
     let mut nodes = Vec::new();
     for node in &view.conf.nodes {
         let member = view.member(node.id);
         let here = member.is_some_and(|member| member.is_present());
-        let answer = configured.stored(node.id).filter(|stored| stored.version >= asked.version);
+        let answer = configured.stored(node.id).filter(|stored| stored.version >= update.version);
         let (stored, why) = match (answer, member) {
             (Some(answer), _) => (answer.ok, answer.why.clone()),
             (_, Some(member)) if member.has_left() => (false, format!("left at {}", utc(member.since))),
@@ -240,5 +241,5 @@ fn update_answer(now: Now, view: &View, asked: &Asked) -> Option<Vec<ConfStored>
         complete &= answer.is_some() || !here;
         nodes.push(ConfStored { node: node.name.clone(), stored, why });
     }
-    if complete || now.ms >= asked.deadline { Some(nodes) } else { None }
+    if complete || now.ms >= update.deadline { Some(nodes) } else { None }
 }

@@ -1,4 +1,5 @@
-//! Keeps cluster.conf on this node's disk equal to the configuration in force, and reports that to the log.
+//! Keeps the file cluster.conf on this node's disk equal to the configuration in force, which is in the replicated log.
+//! The node also reports to the log whether it has stored the file, so that `cluster-conf update` can show that.
 
 use std::borrow::Cow;
 
@@ -11,27 +12,36 @@ use crate::state::configured::Stored;
 /// The pause before a failed write of cluster.conf is retried.
 const RETRY_DELAY_MS: u64 = 10_000;
 
+/// The configuration that has to be on the disk.
+struct WantedFile<'a> {
+    version: u32,
+    text: &'a str,
+    hash: Cow<'a, str>,
+}
+
 impl Membership {
-    /// The configuration that has to be on the disk: its version, its text and its hash.
-    fn wanted<'a>(&self, view: &'a View) -> Option<(u32, &'a str, Cow<'a, str>)> {
+    /// Returns `None` if the file on the disk has to stay as it is.
+    fn wanted<'a>(&self, view: &'a View) -> Option<WantedFile<'a>> {
         // This node was removed, but the others may still need its vote. While they do, it keeps its old cluster.conf,
         // because the daemon cannot start with a file that lacks this node.
         if self.removed.is_some() && self.is_needed(view) {
             return None;
         }
         if self.learned > 0 {
-            return Some((view.conf.version, &view.conf.text, Cow::Owned(hash(&view.conf.text))));
+            // Another node has sent the configuration in force, and this node's log has not reached it yet.
+            let text = &view.conf.text;
+            return Some(WantedFile { version: view.conf.version, text, hash: Cow::Owned(hash(text)) });
         }
         let current = view.state.configured.current()?;
-        Some((current.version, &current.text, Cow::Borrowed(&current.hash)))
+        Some(WantedFile { version: current.version, text: &current.text, hash: Cow::Borrowed(&current.hash) })
     }
 
     /// Returns the action that writes the configuration in force to the disk, if the file there is out of date.
     pub fn write_file(&mut self, now: Now, view: &View) -> Option<Action> {
-        let (version, text, hash) = self.wanted(view)?;
-        let is_older = self.file_version < version || self.file_version == version && self.file_hash != hash;
-        let waits = self.writing.is_some() || self.failed.is_some_and(|at| now.ms < at + RETRY_DELAY_MS);
-        if !is_older || waits {
+        let WantedFile { version, text, hash } = self.wanted(view)?;
+        let is_outdated = self.file_version < version || (self.file_version == version && self.file_hash != hash);
+        let must_wait = self.writing.is_some() || self.failed.is_some_and(|at| now.ms < at + RETRY_DELAY_MS);
+        if !is_outdated || must_wait {
             return None;
         }
         self.writing = Some(version);
@@ -47,7 +57,7 @@ impl Membership {
         version: u32,
         result: Result<String, String>,
     ) -> (Option<Action>, Option<Stored>) {
-        // The file's problems have changed since it was written.
+        // The daemon also repeats a result without a new write, when the file's problems have changed.
         let is_again = self.writing.is_none() && self.file_version == version && result.is_ok();
         if self.writing != Some(version) && !is_again {
             return (None, None);
@@ -84,7 +94,7 @@ impl Membership {
     /// The report for the log about a configuration that is already on disk, once for each version. As the node's first
     /// call, the report also shows the leader that the node knows it has joined.
     pub fn report_file(&mut self, view: &View) -> Option<Stored> {
-        let (version, _, hash) = self.wanted(view)?;
+        let WantedFile { version, hash, .. } = self.wanted(view)?;
         if self.reported_version >= version || !view.admitted() || view.is_leaving() {
             return None;
         }

@@ -1,4 +1,5 @@
-//! How the leader records in the log which nodes join and which are lost.
+//! How the leader records in the log which nodes join and which are lost. It compares the log's member records with
+//! the nodes that it hears, and proposes a command for each difference.
 
 use cluster_conf::NodeId;
 
@@ -33,6 +34,7 @@ impl Membership {
     }
 }
 
+/// The command that records the leader's own join, or the end of its former run, if the log lacks that.
 fn own_change(now: Now, view: &View, fencer: &Fencer) -> Option<Command> {
     let node = view.me();
     let time = now.unix;
@@ -42,7 +44,10 @@ fn own_change(now: Now, view: &View, fencer: &Fencer) -> Option<Command> {
     if !fencer.lets_in(view, node) {
         // This run may not join yet, so it cannot take over the locks of the former run. The former run is over, and is
         // recorded as lost.
-        let former = view.member(node).filter(|member| member.is_present() && member.incarnation < view.run())?;
+        let former = view.member(node)?;
+        if !former.is_present() || former.incarnation >= view.run() {
+            return None;
+        }
         return Some(Command::Lost { node, incarnation: former.incarnation, time });
     }
 
@@ -60,6 +65,7 @@ fn own_change(now: Now, view: &View, fencer: &Fencer) -> Option<Command> {
     })
 }
 
+/// The command that records that another node has joined or is lost, if the log lacks that.
 fn change(now: Now, view: &View, fencer: &Fencer, node: NodeId) -> Option<Command> {
     let record = view.member(node);
     let time = now.unix;

@@ -3,7 +3,7 @@
 
 mod calls;
 mod file;
-mod heir;
+mod handover;
 mod joining;
 mod voters;
 
@@ -13,7 +13,7 @@ use cluster_conf::{Conf, NodeId, hash};
 use nines_proto::ctl::{Note, NoteKind};
 
 use super::{Action, Now, View};
-use calls::Asked;
+use calls::PendingUpdate;
 
 /// What this node knows about the configuration and about its own place in it.
 #[derive(Debug)]
@@ -29,13 +29,14 @@ pub struct Membership {
     reported_version: u32,
     /// The version in force, if another node has sent it and this node's log has not reached it yet. Otherwise 0.
     learned: u32,
-    updates: Vec<Asked>,
+    /// The clients' updates of the configuration that are committed, but not answered yet.
+    updates: Vec<PendingUpdate>,
     /// The version of the configuration that removed this node.
     removed: Option<u32>,
     /// The other nodes have ended their sessions with this node, so they do not need its vote any more.
     dropped: bool,
     /// The nodes that this node has sessions with, or tries to open them to.
-    wired: Vec<NodeId>,
+    session_nodes: Vec<NodeId>,
     /// When this node last proposed the first configuration of the cluster.
     proposed: Option<u64>,
     /// When this node last proposed that a node joined or is lost, by node.
@@ -56,7 +57,7 @@ impl Membership {
             updates: Vec::new(),
             removed: None,
             dropped: false,
-            wired: Vec::new(),
+            session_nodes: Vec::new(),
             proposed: None,
             changes: BTreeMap::new(),
             kept: Vec::new(),
@@ -64,23 +65,23 @@ impl Membership {
     }
 
     /// The nodes that this node has sessions with, or tries to open them to.
-    pub fn wired(&self) -> &[NodeId] {
-        &self.wired
+    pub fn session_nodes(&self) -> &[NodeId] {
+        &self.session_nodes
     }
 
     /// The nodes to have sessions with, or `None` if they have not changed. They are all configured nodes, and removed
     /// nodes that are still voters or learners.
-    pub fn rewire(&mut self, view: &View) -> Option<Vec<NodeId>> {
+    pub fn update_sessions(&mut self, view: &View) -> Option<Vec<NodeId>> {
         let mut nodes: Vec<NodeId> = view.conf.nodes.iter().map(|node| node.id).collect();
         nodes.extend(view.voters_and_outgoing());
         nodes.extend(view.learners());
         nodes.retain(|node| *node != view.me());
         nodes.sort_unstable();
         nodes.dedup();
-        if nodes == self.wired {
+        if nodes == self.session_nodes {
             return None;
         }
-        self.wired.clone_from(&nodes);
+        self.session_nodes.clone_from(&nodes);
         Some(nodes)
     }
 
@@ -131,8 +132,10 @@ impl Membership {
     /// to entry `applied`. This proves that this node no longer votes only if the other node's log is ahead. A node
     /// whose log is new, or not read yet, has decided by the configuration alone.
     pub fn dropped(&mut self, view: &View, version: u32, applied: u64) {
-        let knows = applied > view.raw.raft.raft_log.committed;
-        self.dropped |= knows && self.removed.is_some_and(|removed| version >= removed);
+        let is_log_ahead = applied > view.raw.raft.raft_log.committed;
+        if is_log_ahead && self.removed.is_some_and(|removed| version >= removed) {
+            self.dropped = true;
+        }
     }
 
     /// Whether this node was a member until a configuration removed it.
@@ -148,8 +151,8 @@ impl Membership {
         let needed = self.is_needed(view);
         let Some(version) = self.removed else {
             let until = view.leaving?;
-            let over = now.ms >= until || !needed || !view.leads() && view.voters().len() > 2;
-            return if over { Some(Action::Stop) } else { None };
+            let others_suffice = !view.leads() && view.voters().len() > 2;
+            return if now.ms >= until || !needed || others_suffice { Some(Action::Stop) } else { None };
         };
         if self.file_version < version || needed {
             return None;

@@ -92,7 +92,7 @@ fn is_here(now: Now, view: &View, node: NodeId) -> bool {
 fn has_majority(now: Now, view: &View, voters: &[NodeId]) -> bool {
     let can_vote = |node: NodeId| {
         let has_joined = view.is_let_in(node) || view.conf.node(node).is_none();
-        node == view.me() || view.present(now, node) && has_joined && view.follows(node)
+        node == view.me() || (view.present(now, node) && has_joined && view.follows(node))
     };
     voters.iter().filter(|node| can_vote(**node)).count() > voters.len() / 2
 }
@@ -110,7 +110,7 @@ fn is_long_lost(now: Now, view: &View, node: NodeId, quorate_for: u64) -> bool {
 
 /// The learners that could vote at once. The lowest id comes last.
 fn spare_voters(now: Now, view: &View) -> Vec<NodeId> {
-    let may_vote = |node: NodeId| view.conf.node(node).is_some_and(|node| node.votes > 0) && !view.gone(node);
+    let may_vote = |node: NodeId| view.conf.node(node).is_some_and(|node| node.votes > 0) && !view.has_left(node);
     let mut spare = view.learners();
     spare.retain(|node| may_vote(*node) && is_here(now, view, *node) && view.caught_up(*node) && view.is_let_in(*node));
     spare.sort_unstable_by_key(|node| std::cmp::Reverse(*node));
@@ -131,20 +131,15 @@ fn due_changes(now: Now, view: &View, quorate_for: u64) -> (Changes, Vec<(NodeId
 
     // A leader does not take away its own vote. The next leader does that.
     for node in without(&voters, view.me()) {
+        let is_one_of_pair = view.conf.two_node || view.peer_of_pair() == Some(node);
+        let stays_even = spare.is_empty() && voters.len() > 2 && voters.len().is_multiple_of(2);
         let (change, why) = match view.conf.node(node) {
             None => (Change::Remove, "it is not in the configuration any more"),
             Some(known) if known.votes == 0 => (Change::Demote, "it has votes=\"0\""),
             // If the number of voters is even, a node that left loses its vote even without a replacement. With two
             // voters, the other node could otherwise decide nothing. With four, the majority drops from three to two.
-            Some(_)
-                if view.gone(node)
-                    && (view.conf.two_node
-                        || view.peer_of_pair() == Some(node)
-                        || spare.is_empty() && voters.len() > 2 && voters.len().is_multiple_of(2)) =>
-            {
-                (Change::Demote, "it left")
-            }
-            Some(_) if view.gone(node) || is_long_lost(now, view, node, quorate_for) => {
+            Some(_) if view.has_left(node) && (is_one_of_pair || stays_even) => (Change::Demote, "it left"),
+            Some(_) if view.has_left(node) || is_long_lost(now, view, node, quorate_for) => {
                 if let Some(other) = spare.pop() {
                     changes.push((Change::Demote, node));
                     changes.push((Change::Promote, other));

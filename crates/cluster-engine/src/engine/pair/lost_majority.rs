@@ -11,18 +11,30 @@ use crate::engine::{Caller, Now, View};
 
 /// The administrator must name all lost voters within this time, in milliseconds.
 const NAMING_TIMEOUT_MS: u64 = 60_000;
+/// The reason that is recorded for such a fencing.
 const HOW: &str = "acknowledged, with this log as the newest";
+
+/// A voter that an administrator has declared permanently lost.
+#[derive(Debug)]
+pub(super) struct LostVoter {
+    node: NodeId,
+    /// Its last run in the log.
+    run: Incarnation,
+    /// The administrator's name.
+    who: String,
+}
 
 impl View {
     /// Whether `node` has booted with an empty log, although it was a member before.
     pub(super) fn is_reinstalled(&self, node: NodeId) -> bool {
-        let hello = self.peers.hello(node);
-        hello.is_some_and(|hello| hello.last == 0 && self.member(node).is_some_and(|member| member.boot != hello.boot))
+        let Some(hello) = self.peers.hello(node) else { return false };
+        let has_empty_log = hello.last == 0;
+        has_empty_log && self.member(node).is_some_and(|member| member.boot != hello.boot)
     }
 
     /// Whether `node` could help to elect a leader.
     fn can_vote(&self, now: Now, node: NodeId) -> bool {
-        node == self.me() || self.heard_by(now, node).is_some() && !self.is_reinstalled(node)
+        node == self.me() || (self.heard_by(now, node).is_some() && !self.is_reinstalled(node))
     }
 
     /// The voters whose absence prevents a majority. Empty if a majority is possible, or this node has no usable log.
@@ -30,9 +42,11 @@ impl View {
         let all = self.voters_and_outgoing();
         let missed: Vec<_> = all.iter().copied().filter(|node| !self.can_vote(now, *node)).collect();
         let has_log = !self.identity.catching_up && self.applied() > 0 && self.state.members.contains_key(&self.me());
-        if has_log && !self.has_leader() && 2 * missed.len() >= all.len() { missed } else { Vec::new() }
+        let lacks_majority = 2 * missed.len() >= all.len();
+        if has_log && !self.has_leader() && lacks_majority { missed } else { Vec::new() }
     }
 
+    /// The command line with which an administrator declares these voters lost.
     pub(super) fn command_to_give_up(&self, missed: &[NodeId]) -> String {
         let nodes: String = missed.iter().flat_map(|node| [" --ack ".into(), self.conf.name_of(*node)]).collect();
         format!("cluster-fence{nodes} --i-am-the-newest")
@@ -74,8 +88,10 @@ impl Pair {
                 format!("other voters are away too; if all are gone for good: {}", view.command_to_give_up(&missed));
             return Some(Err((ErrorKind::Inquorate, message)));
         }
-        let gone = std::mem::take(&mut self.gone).into_keys();
-        self.unconfirmed = gone.map(|node| (node, view.committed_run(node), view.who(caller))).collect();
+        self.unconfirmed.clear();
+        for node in std::mem::take(&mut self.gone).into_keys() {
+            self.unconfirmed.push(LostVoter { node, run: view.committed_run(node), who: view.who(caller) });
+        }
         self.acknowledged.push((caller.connection, id));
         self.confirm_next(view);
         Some(Ok(Reply::Later))
@@ -84,7 +100,7 @@ impl Pair {
     /// Decides to go on without the next of the named voters. One log entry confirms only one voter, so they are taken
     /// in turn. Returns false if none is left.
     fn confirm_next(&mut self, view: &View) -> bool {
-        while let Some((node, run, who)) = self.unconfirmed.pop() {
+        while let Some(LostVoter { node, run, who }) = self.unconfirmed.pop() {
             if view.committed_run(node) == run {
                 self.go_alone(view, node, FenceEnd::Acknowledged { who: who.clone() }, HOW.into(), who);
                 return true;

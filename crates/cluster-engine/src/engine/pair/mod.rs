@@ -1,4 +1,5 @@
-//! Each node of a pair watches the other one, and fences it when it is silent.
+//! A pair is a cluster with two voters. When one of them fails, the other has no majority, and cannot record a fencing
+//! in the log. So each node of a pair watches the other one, and fences it outside the log when it is silent.
 //!
 //! The node with the lower id fences at once. The other node waits a few seconds, so that they do not fence each other.
 //! `engine/forced.rs` describes how the survivor then goes on alone.
@@ -24,6 +25,7 @@ use crate::log::Forced;
 use crate::ms;
 use crate::state::Command;
 use crate::state::fence::OperationId;
+use lost_majority::LostVoter;
 
 /// The first number for fencing operations that a pair runs outside the log. Operations in the log never get this high,
 /// and JSON readers that use doubles can still represent the number exactly.
@@ -34,7 +36,7 @@ pub(super) const OPERATIONS: OperationId = OperationId(1 << 52);
 pub struct Pair {
     /// The other node and its run, if that run was a member at the same time as the present run of this node.
     met: Option<(NodeId, Incarnation)>,
-    work: Option<Work>,
+    fencing: Option<PeerFencing>,
     /// This node has decided to go on alone. It does so in the next turn.
     decision: Option<Forced>,
     /// This node has just gone on alone, and starts an election in the next turn to become the leader.
@@ -43,20 +45,23 @@ pub struct Pair {
     started: bool,
     /// The calls that are answered when this node has gone on alone, each as connection and id.
     acknowledged: Vec<(u64, u64)>,
+    /// When this node last proposed the log entry that says that it went on alone.
     proposed: Option<u64>,
     /// The voters that an administrator has just declared permanently lost, and when. See `lost_majority.rs`.
     gone: BTreeMap<NodeId, u64>,
-    /// The runs of those lost voters that the log does not record as fenced yet, each with the administrator's name.
-    unconfirmed: Vec<(NodeId, Incarnation, String)>,
+    /// Those lost voters that the log does not record as fenced yet.
+    unconfirmed: Vec<LostVoter>,
 }
 
 /// The fencing of the other node while it is silent.
 #[derive(Debug)]
-pub struct Work {
+pub struct PeerFencing {
     peer: NodeId,
     /// When the fencing was decided, in seconds since 1970.
     asked: u64,
+    /// The earliest time for the first attempt, in milliseconds.
     begin_at: u64,
+    /// How many attempts have failed.
     attempts: u32,
     last_error: String,
 }
@@ -67,8 +72,8 @@ impl Pair {
     pub fn due(&mut self, now: Now, view: &View, fencer: &mut Fencer, calls_wait: bool) -> Vec<Action> {
         let mut actions = Vec::new();
         let peer = view.peer_of_pair();
-        if self.work.as_ref().is_some_and(|work| Some(work.peer) != peer) {
-            self.work = None;
+        if self.fencing.as_ref().is_some_and(|fencing| Some(fencing.peer) != peer) {
+            self.fencing = None;
             return actions;
         }
         let Some(peer) = peer else { return actions };
@@ -79,7 +84,7 @@ impl Pair {
                 self.met = Some((peer, incarnation));
             }
             if !fencer.runs(operation) {
-                self.work = None;
+                self.fencing = None;
             }
             return actions;
         }
@@ -88,8 +93,8 @@ impl Pair {
             return actions;
         }
         let heard = view.peers.heard_ms(now, peer).unwrap_or(now.ms);
-        if self.work.is_none() {
-            let delay = view.head_start(peer) + view.patience_with_peer(peer);
+        if self.fencing.is_none() {
+            let delay = view.head_start(peer) + view.wait_before_fencing_peer(peer);
             let begin_at = (heard + view.token_ms).max(now.ms).saturating_add(delay);
             let name = view.conf.name_of(peer);
             let seconds = delay / 1000;
@@ -97,7 +102,8 @@ impl Pair {
                 "{name} is silent: it is fenced in {seconds} s, then this node goes on alone"
             )));
             fencer.forget(operation);
-            self.work = Some(Work { peer, asked: now.unix, begin_at, attempts: 0, last_error: String::new() });
+            self.fencing =
+                Some(PeerFencing { peer, asked: now.unix, begin_at, attempts: 0, last_error: String::new() });
         }
 
         if view.is_armed(peer)
@@ -118,12 +124,12 @@ impl Pair {
             return actions;
         }
         let methods = view.conf.node(peer).map(|node| node.methods.clone()).unwrap_or_default();
-        if let Some(work) = &self.work
-            && now.ms >= work.begin_at
+        if let Some(fencing) = &self.fencing
+            && now.ms >= fencing.begin_at
             && fencer.is_due(now, operation)
             && !methods.is_empty()
         {
-            let target = Target { operation, node: peer, incarnation, attempts: work.attempts };
+            let target = Target { operation, node: peer, incarnation, attempts: fencing.attempts };
             actions.push(fencer.attempt(target, view.conf.name_of(peer), methods));
         }
         actions
@@ -131,26 +137,30 @@ impl Pair {
 
     /// Whether this node runs agents against the other one, or is going to.
     pub fn wants_to_fence(&self, view: &View) -> bool {
-        self.work.as_ref().and_then(|work| view.conf.node(work.peer)).is_some_and(|peer| !peer.methods.is_empty())
+        let Some(fencing) = &self.fencing else { return false };
+        view.conf.node(fencing.peer).is_some_and(|peer| !peer.methods.is_empty())
     }
 
     /// Puts this node where it is after a reboot: it does not know what the other node has done, and waits for it.
     pub fn forget_peer(&mut self) {
         self.met = None;
-        self.work = None;
+        self.fencing = None;
     }
 
     /// Handles the end of an attempt to fence the other node. `end` is `None` if only a status query was answered.
     pub fn fenced(&mut self, now: Now, view: &View, target: Target, end: Option<End>) -> Option<Action> {
         let Target { operation, node: peer, incarnation, .. } = target;
-        let work = self.work.as_mut().filter(|work| work.peer == peer && operation == view.pair_operation())?;
+        let fencing = self.fencing.as_mut()?;
+        if fencing.peer != peer || operation != view.pair_operation() {
+            return None;
+        }
         let name = view.conf.name_of(peer);
         let back = view.present(now, peer)
             || view.committed_run(peer) != incarnation
             || view.peer_of_pair() != Some(peer)
             || view.may_be_outvoted();
         if back {
-            self.work = None;
+            self.fencing = None;
             return Some(Action::Log(format!("{name} is back: this node does not go on alone")));
         }
         match end? {
@@ -161,9 +171,9 @@ impl Pair {
                 None
             }
             End::Failed { what } => {
-                work.attempts += 1;
-                work.last_error.clone_from(&what);
-                let attempts = work.attempts;
+                fencing.attempts += 1;
+                fencing.last_error.clone_from(&what);
+                let attempts = fencing.attempts;
                 let line = format!("{name} is not fenced (attempt {attempts}): {what}");
                 if attempts.is_power_of_two() { Some(Action::Log(line)) } else { None }
             }
@@ -225,9 +235,9 @@ impl Pair {
 
     /// Decides that this node goes on alone, because the last run of `peer` in the log is over.
     fn go_alone(&mut self, view: &View, peer: NodeId, end: FenceEnd, how: String, who: String) {
-        let epoch = view.identity.forced.epoch.max(view.state.forced.0) + 1;
+        let epoch = view.identity.forced.epoch.max(view.state.forced_epoch()) + 1;
         let incarnation = view.committed_run(peer);
-        self.work = None;
+        self.fencing = None;
         self.decision = Some(Forced { epoch, node: view.me(), peer, incarnation, end: Some(end), how, who });
     }
 
@@ -240,7 +250,7 @@ impl Pair {
             let alone = view.voters() == [view.me()];
             // If the record names no peer, it only says that this node once went on alone. Nothing is left to do.
             let decided = forced.node == view.me() && forced.peer != NodeId::NONE;
-            if forced.epoch > view.state.forced.0 && decided && !alone {
+            if forced.epoch > view.state.forced_epoch() && decided && !alone {
                 self.decision = Some(forced.clone());
             }
         }
@@ -261,7 +271,9 @@ impl Pair {
     pub fn command(&mut self, now: Now, view: &View) -> Option<Command> {
         let forced = &view.identity.forced;
         let is_due = self.proposed.is_none_or(|at| now.ms >= at + view.token_ms);
-        if forced.epoch <= view.state.forced.0 || forced.node != view.me() || forced.peer == NodeId::NONE || !is_due {
+        let is_logged = forced.epoch <= view.state.forced_epoch();
+        let is_own_decision = forced.node == view.me() && forced.peer != NodeId::NONE;
+        if is_logged || !is_own_decision || !is_due {
             return None;
         }
         self.proposed = Some(now.ms);

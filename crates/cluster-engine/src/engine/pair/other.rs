@@ -1,4 +1,5 @@
-//! What this node knows about the other node of a pair, and how long it waits for that node.
+//! Finds out whether this node is one of a pair (the only two voters of a cluster), which node is the other one, and
+//! how long this node waits before it fences that node.
 
 use std::time::Duration;
 
@@ -44,10 +45,14 @@ impl View {
     pub(crate) fn trusts_log_of(&self, now: Now, candidate: NodeId) -> bool {
         let me = self.me();
         let is_not_ahead = |node: NodeId| {
-            node == me || self.present(now, node) && self.peers.epoch(node) <= self.peers.epoch(candidate)
+            node == me || (self.present(now, node) && self.peers.epoch(node) <= self.peers.epoch(candidate))
         };
-        let mut others = self.conf.nodes.iter().filter(|node| node.votes > 0).map(|node| node.id);
-        self.peers.pairs_with(candidate, me) && (!self.could_be_pair([me, candidate]) || others.all(is_not_ahead))
+        if !self.peers.pairs_with(candidate, me) {
+            return false;
+        }
+        let has_third_node = self.could_be_pair([me, candidate]);
+        let mut with_vote = self.conf.nodes.iter().filter(|node| node.votes > 0).map(|node| node.id);
+        !has_third_node || with_vote.all(is_not_ahead)
     }
 
     /// Whether the other nodes may have formed a majority without this node. That is possible in two cases. A change of
@@ -86,22 +91,23 @@ impl View {
         OperationId(OPERATIONS.0 | (self.identity.forced.epoch + 1))
     }
 
+    /// The last run of `node` that has joined, according to the log.
     pub(super) fn committed_run(&self, node: NodeId) -> Incarnation {
         self.member(node).map_or(Incarnation::NONE, |member| member.incarnation)
     }
 
-    /// As [`Self::patience_with`], but shorter if this host's watchdog would reset it before it has fenced `peer`. A
-    /// peer that announced its restart and holds locks or keys always gets the full time.
-    pub(super) fn patience_with_peer(&self, peer: NodeId) -> u64 {
-        let patience = self.patience_with(peer);
+    /// As [`Self::wait_before_fencing`], but shorter if this host's watchdog would reset it before it has fenced
+    /// `peer`. A peer that announced its restart and holds locks or keys always gets the full time.
+    pub(super) fn wait_before_fencing_peer(&self, peer: NodeId) -> u64 {
+        let full_wait = self.wait_before_fencing(peer);
         let is_in_time = match &self.conf.watchdog {
             Some(watchdog) if self.is_armed(self.me()) => {
-                watchdog.quorum_grace >= grace_of_pair(Duration::from_millis(patience))
+                watchdog.quorum_grace >= grace_of_pair(Duration::from_millis(full_wait))
             }
             _ => true,
         };
         let has_announced = self.member(peer).is_some_and(|member| member.restarts);
-        if is_in_time || has_announced && self.state.protected(peer) { patience } else { self.post_fail_delay() }
+        if is_in_time || (has_announced && self.state.protected(peer)) { full_wait } else { self.post_fail_delay() }
     }
 
     /// How long this node waits to let the other node of a pair fence first. 0 for the node with the lower id, and

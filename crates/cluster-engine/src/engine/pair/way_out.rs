@@ -12,6 +12,7 @@ use crate::ms;
 const TOKENS_UNTIL_STUCK: u64 = 5;
 
 impl Engine {
+    /// The note for `cluster-stat`. `None` while the cluster may still get a leader by itself, or has one.
     pub(crate) fn way_out(&self, now: Now) -> Option<Note> {
         let view = &self.view;
         let leaderless = self.lead.leaderless_for(now);
@@ -28,8 +29,10 @@ impl Engine {
         // their silence counts too.
         let delay = ms(view.conf.fence_daemon.boot_delay);
         let is_late = leaderless >= delay || missed.iter().all(|node| view.peers.silent(now, *node, delay));
+        // A missed voter that is heard has lost its log.
         let empty: Vec<NodeId> = missed.iter().copied().filter(|node| view.present(now, *node)).collect();
-        if !is_late && (!is_stuck || view.votes_present(now) < view.votes_needed()) {
+        let is_stuck_with_majority = is_stuck && view.votes_present(now) >= view.votes_needed();
+        if !is_late && !is_stuck_with_majority {
             return None;
         }
         if let Some(objection) = view.objection(now) {
@@ -50,8 +53,8 @@ impl Engine {
 }
 
 impl View {
-    /// The note of a host that cannot go on from its own log, or that hears enough voters in vain. It names the host
-    /// that knows best.
+    /// The note of a host that cannot go on from its own log, or that hears a majority and still has no leader. It
+    /// sends the administrator to the host with the most committed entries.
     fn ask_elsewhere(&self, now: Now) -> Option<Note> {
         let heard = self.peers.nodes().filter(|node| self.present(now, *node));
         let best = heard.max_by_key(|node| self.peers.hello(*node).map(|hello| hello.commit))?;
@@ -79,6 +82,7 @@ impl View {
         self.names(&away).map(|names| format!("first try to start {names}; ")).unwrap_or_default()
     }
 
+    /// The names of these nodes for a message, or `None` if the list is empty.
     fn names(&self, nodes: &[NodeId]) -> Option<String> {
         let names: Vec<String> = nodes.iter().map(|node| self.conf.name_of(*node)).collect();
         if names.is_empty() { None } else { Some(names.join(" and ")) }

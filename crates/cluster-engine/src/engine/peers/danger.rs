@@ -13,16 +13,18 @@ use crate::engine::{Now, View};
 /// A risk of split brain, from a conflict between this node and another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Danger {
+    /// The conflict and the way to end it, for the administrator.
     pub what: String,
     pub command: String,
     /// The other node may grant locks without asking this node.
-    pub rivals: bool,
+    pub may_grant_locks: bool,
 }
 
 impl Peers {
     /// Notes a danger that involves `node`. Returns whether it is new.
     pub fn note_danger(&mut self, node: NodeId, danger: Danger) -> bool {
-        self.dangers.insert(node, danger.clone()) != Some(danger)
+        let before = self.dangers.insert(node, danger.clone());
+        before != Some(danger)
     }
 
     /// Clears the danger from `node`. Returns whether there was one.
@@ -35,17 +37,19 @@ impl View {
     /// Whether another side may grant the same locks as this side, and this side has no majority of the configured
     /// nodes.
     pub(crate) fn is_contested(&self, now: Now) -> bool {
-        let known = |node: &NodeId| self.conf.node(*node).is_some();
-        if !self.peers.dangers.iter().any(|(node, danger)| danger.rivals && known(node)) {
+        let is_configured = |node: &NodeId| self.conf.node(*node).is_some();
+        if !self.peers.dangers.iter().any(|(node, danger)| danger.may_grant_locks && is_configured(node)) {
             return false;
         }
-        let here =
-            |node: NodeId| node == self.me() || !self.peers.dangers.contains_key(&node) && self.present(now, node);
-        2 * self.conf.nodes.iter().filter(|node| here(node.id)).count() <= self.conf.nodes.len()
+        let is_on_our_side =
+            |node: NodeId| node == self.me() || (!self.peers.dangers.contains_key(&node) && self.present(now, node));
+        let our_side = self.conf.nodes.iter().filter(|node| is_on_our_side(node.id)).count();
+        2 * our_side <= self.conf.nodes.len()
     }
 
+    /// Why no lock is granted, if [`Self::is_contested`] is true.
     pub(crate) fn contested_reason(&self, now: Now) -> Option<String> {
-        let danger = self.peers.dangers.values().find(|danger| danger.rivals)?;
+        let danger = self.peers.dangers.values().find(|danger| danger.may_grant_locks)?;
         if self.is_contested(now) { Some(format!("{}; what is held stays held", danger.what)) } else { None }
     }
 

@@ -1,4 +1,5 @@
-//! Watches the network links between this node and each peer.
+//! Watches the links between this node and each other node. Two nodes have one link for each network that they share.
+//! The cluster works on when one of two links fails, so the administrator has to be told of that failure.
 
 use cluster_conf::NodeId;
 use nines_proto::ctl::{Note, NoteKind};
@@ -10,6 +11,7 @@ use crate::engine::{Now, View};
 #[derive(Debug, Clone, Copy)]
 pub struct LinkChange {
     pub node: NodeId,
+    /// The link's network: 0 or 1.
     pub ring: usize,
     pub is_up: bool,
 }
@@ -19,9 +21,10 @@ impl Peers {
         self.others.get(&node).map_or(&[], |peer| &peer.links)
     }
 
-    /// Records which links work. Returns the changes that have to be reported.
+    /// Records which links work. Returns the changes that have to be reported. `networks` says how many networks a node
+    /// shares with this one.
     pub fn watch_links(&mut self, now: Now, token_ms: u64, networks: impl Fn(NodeId) -> usize) -> Vec<LinkChange> {
-        let ms = self.awake(now);
+        let ms = self.unpaused_ms(now);
         let recent = |heard: Option<u64>| heard.is_some_and(|heard| ms < heard + token_ms);
         let mut news = Vec::new();
         for (node, peer) in &mut self.others {
@@ -36,7 +39,7 @@ impl Peers {
             let networks = networks(*node);
             for (ring, link) in peer.links.iter_mut().enumerate().take(networks) {
                 // The session of an `altnet` witness arrives on the second network.
-                let up = recent(link.heard) || networks == 1 && present;
+                let up = recent(link.heard) || (networks == 1 && present);
                 if up != link.up {
                     link.up = up;
                     link.since = Some(now.unix);
@@ -64,7 +67,7 @@ impl View {
         let mut notes = Vec::new();
         for node in self.conf.nodes.iter().map(|node| node.id) {
             let links = self.peers.links(node);
-            // The links of a dying host seldom time out at the same moment. The first one is no cause.
+            // The links of a failing host seldom time out at the same moment. The first one is then not worth a note.
             if !links.iter().any(|link| link.up) {
                 continue;
             }

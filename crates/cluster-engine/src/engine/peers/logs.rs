@@ -1,4 +1,5 @@
-//! What the other nodes have said about their logs. A node without a majority needs that before it goes on alone.
+//! Remembers what the other nodes have said about their logs. Before a node without a majority goes on alone, it must
+//! know that no other node has a newer log. `pair/newest.rs` makes that check.
 
 use cluster_conf::NodeId;
 use raft::eraftpb::{Message, MessageType};
@@ -10,8 +11,8 @@ use crate::peer::LogEnd;
 /// What is known about another node's log since its last greeting.
 #[derive(Debug, Default)]
 pub(super) struct Log {
-    /// Its last answer to a query, and when that arrived, on the clock of [`Peers::awake`].
-    told: Option<(u64, Told)>,
+    /// Its last answer to a query, and when that arrived, on the clock of [`Peers::unpaused_ms`].
+    told: Option<(u64, LogReport)>,
     /// Its log is at least this new, according to its messages in elections.
     shown: LogEnd,
     /// The version of its configuration, if that lacks this node.
@@ -20,23 +21,23 @@ pub(super) struct Log {
 
 /// A node's answer to a query about its log.
 #[derive(Debug, Clone, Copy)]
-pub struct Told {
+pub struct LogReport {
     pub end: LogEnd,
     pub has_leader: bool,
 }
 
 impl Peers {
-    pub fn note_log(&mut self, now: Now, node: NodeId, told: Told) {
-        let at = self.awake(now);
+    pub fn note_log(&mut self, now: Now, node: NodeId, told: LogReport) {
+        let at = self.unpaused_ms(now);
         if let Some(peer) = self.others.get_mut(&node) {
             peer.log.told = Some((at, told));
         }
     }
 
     /// The answer that `node` has given within the last `token_ms`.
-    pub fn told_log(&self, now: Now, node: NodeId, token_ms: u64) -> Option<Told> {
+    pub fn reported_log(&self, now: Now, node: NodeId, token_ms: u64) -> Option<LogReport> {
         let (at, told) = self.others.get(&node)?.log.told?;
-        if self.awake(now) < at + token_ms { Some(told) } else { None }
+        if self.unpaused_ms(now) < at + token_ms { Some(told) } else { None }
     }
 
     /// Notes what a message of the raft library shows about its sender's log.

@@ -1,4 +1,5 @@
-//! Tracks which other nodes are present, from the messages that this node receives.
+//! Tracks which other nodes are present. A node is present, or heard, if a message of it has arrived within the last
+//! token timeout. This is only this node's own observation: the log decides which nodes are members.
 
 mod danger;
 mod links;
@@ -15,27 +16,30 @@ use crate::Incarnation;
 use crate::peer::{Hello, RINGS};
 pub(super) use danger::Danger;
 pub(super) use links::LinkChange;
-pub(super) use logs::Told;
+pub(super) use logs::LogReport;
 pub(super) use paths::Paths;
 
 /// What this node knows about another node.
 #[derive(Debug, Default)]
 pub(super) struct Peer {
-    /// Since when this node keeps a record of the other node, on the clock of [`Peers::awake`].
+    /// Since when this node keeps a record of the other node, on the clock of [`Peers::unpaused_ms`].
     since: u64,
     /// The sessions with the other node, on each network.
     links: [Link; RINGS],
     /// The last greeting of the other node.
     hello: Option<Hello>,
+    /// When its last message arrived.
     heard: Option<Heard>,
     /// When the other node was last heard before its last session closed. `None` if it was already silent by then.
     closed: Option<u64>,
-    /// Since when the other node has been heard over any network, on the clock of [`Peers::awake`].
+    /// Since when the other node has been heard over any network, on the clock of [`Peers::unpaused_ms`].
     present_since: Option<u64>,
     /// When the other node was sent a snapshot that it has not answered yet.
     snapshot_sent: Option<u64>,
+    /// The nodes that the other node hears.
     hears: Option<Hears>,
-    vouched: Option<Vouched>,
+    /// The last report of a third node that it hears the other node.
+    third_party: Option<ThirdPartyReport>,
     /// When the other node was last sent the configuration in force.
     told_conf: Option<u64>,
     log: logs::Log,
@@ -44,8 +48,10 @@ pub(super) struct Peer {
 
 /// The last ping of a third node which said that it hears a node.
 #[derive(Debug, Clone, Copy)]
-struct Vouched {
+struct ThirdPartyReport {
+    /// When the ping arrived.
     at: u64,
+    /// The third node.
     by: NodeId,
 }
 
@@ -69,16 +75,19 @@ pub struct Outdated {
 pub(super) struct Hears {
     /// When the ping arrived.
     at: u64,
-    /// The sender's run and the time stamp, as given in the ping.
+    /// The sender's run and the time stamp, as given in the ping. A later ping has a greater pair.
     said: (Incarnation, u64),
     nodes: Vec<NodeId>,
 }
 
-/// When a message arrived: `ms` by [`Peers::awake`], `at` by the clock of [`Now`], `unix` in seconds since 1970.
+/// When a message arrived.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Heard {
+    /// On the clock of [`Peers::unpaused_ms`].
     ms: u64,
+    /// On the clock of [`Now`].
     at: u64,
+    /// In seconds since 1970.
     unix: u64,
 }
 
@@ -88,6 +97,7 @@ pub(super) struct Link {
     /// The sessions that are open: one that the other node opened, one that this node opened, or both. For a moment,
     /// also the older sessions that these replace.
     pub sessions: BTreeSet<u64>,
+    /// When the last message arrived over this link, on the clock of [`Peers::unpaused_ms`].
     pub heard: Option<u64>,
     /// Whether something was heard within the last token time, and when that last changed.
     pub up: bool,
@@ -99,17 +109,20 @@ pub(super) struct Link {
 #[derive(Debug)]
 pub struct Peers {
     others: BTreeMap<NodeId, Peer>,
-    /// Sessions with nodes that are not in this node's configuration yet, by node and network.
+    /// Sessions with nodes that are not in this node's configuration yet, by node and network. Each has its number and
+    /// its greeting.
     strangers: BTreeMap<(NodeId, usize), (u64, Hello)>,
+    /// When the next ping is due.
     next_ping: u64,
+    /// The time of the last tick.
     last_ms: u64,
     /// The total time for which this process was paused. It does not count as silence of the other nodes, because this
     /// node was not listening.
-    asleep: u64,
-    /// When `asleep` last grew.
-    asleep_noted: Option<u64>,
+    paused_ms: u64,
+    /// When `paused_ms` last grew.
+    pause_noted_at: Option<u64>,
     /// The end of the last pause of this process that was longer than a token time.
-    woke: Option<u64>,
+    long_pause_end: Option<u64>,
     /// Risks of split brain, by the other node that is involved.
     dangers: BTreeMap<NodeId, Danger>,
 }
@@ -125,34 +138,34 @@ impl Peers {
             strangers: BTreeMap::new(),
             next_ping,
             last_ms,
-            asleep: 0,
-            asleep_noted: None,
-            woke: None,
+            paused_ms: 0,
+            pause_noted_at: None,
+            long_pause_end: None,
             dangers: BTreeMap::new(),
         }
     }
 
     /// The clock on which silence is measured. It stops while this process does not run.
-    fn awake(&self, now: Now) -> u64 {
-        now.ms.saturating_sub(self.asleep)
+    fn unpaused_ms(&self, now: Now) -> u64 {
+        now.ms.saturating_sub(self.paused_ms)
     }
 
     /// Records that this process was paused for `late` milliseconds. Of several pauses in quick succession, only the
     /// first counts. Otherwise an always overloaded host would never notice that nodes are gone.
-    pub fn overslept(&mut self, now: Now, late: u64, token_ms: u64) {
+    pub fn note_pause(&mut self, now: Now, late: u64, token_ms: u64) {
         if late > token_ms {
-            self.woke = Some(now.ms);
+            self.long_pause_end = Some(now.ms);
         }
         let before = now.ms.saturating_sub(late);
-        if self.asleep_noted.is_none_or(|noted| before >= noted + token_ms / 2) {
-            self.asleep += late;
-            self.asleep_noted = Some(now.ms);
+        if self.pause_noted_at.is_none_or(|noted| before >= noted + token_ms / 2) {
+            self.paused_ms += late;
+            self.pause_noted_at = Some(now.ms);
         }
     }
 
     /// Restarts the timeouts after the token time was reduced from `before`, for the nodes that were present until now.
-    pub fn count_anew(&mut self, now: Now, before: u64) {
-        let ms = self.awake(now);
+    pub fn restart_timeouts(&mut self, now: Now, before: u64) {
+        let ms = self.unpaused_ms(now);
         for peer in self.others.values_mut() {
             let links = peer.links.iter_mut().filter_map(|link| link.heard.as_mut());
             for heard in links.chain(peer.heard.as_mut().map(|heard| &mut heard.ms)) {
@@ -178,15 +191,15 @@ impl Peers {
     /// Whether `node` was heard within the last `token_ms`.
     pub fn present(&self, now: Now, node: NodeId, token_ms: u64) -> bool {
         let heard = self.others.get(&node).and_then(|peer| peer.heard);
-        heard.is_some_and(|heard| self.awake(now) < heard.ms + token_ms)
+        heard.is_some_and(|heard| self.unpaused_ms(now) < heard.ms + token_ms)
     }
 
     /// Whether `node` is present, not counting messages that queued up during a long pause of this process. These
     /// messages are read just after the pause, although `node` may have failed long before.
     pub fn is_freshly_heard(&self, now: Now, node: NodeId, token_ms: u64) -> bool {
         let heard = self.others.get(&node).and_then(|peer| peer.heard);
-        let is_fresh = |woke| heard.is_some_and(|heard| heard.at >= woke + token_ms / 2);
-        self.present(now, node, token_ms) && self.woke.is_none_or(is_fresh)
+        let is_fresh = |long_pause_end| heard.is_some_and(|heard| heard.at >= long_pause_end + token_ms / 2);
+        self.present(now, node, token_ms) && self.long_pause_end.is_none_or(is_fresh)
     }
 
     /// Runs with every tick, and records its time. Returns whether to ping the other nodes now: a ping is due, or this
@@ -205,11 +218,11 @@ impl Peers {
         self.nodes().filter(|node| self.present(now, *node, Self::listing_time_ms(token_ms))).collect()
     }
 
-    /// Whether the snapshot that `node` has not answered is lost: it was sent `patience_ms` ago, or before the last
+    /// Whether the snapshot that `node` has not answered is lost: it was sent `timeout_ms` ago, or before the last
     /// greeting of `node`.
-    pub fn has_lost_snapshot(&mut self, now: Now, node: NodeId, patience_ms: u64) -> bool {
+    pub fn has_lost_snapshot(&mut self, now: Now, node: NodeId, timeout_ms: u64) -> bool {
         let Some(peer) = self.others.get_mut(&node) else { return false };
-        let lost = peer.snapshot_sent.is_none_or(|sent| now.ms >= sent + patience_ms);
+        let lost = peer.snapshot_sent.is_none_or(|sent| now.ms >= sent + timeout_ms);
         if lost {
             peer.snapshot_sent = None;
         }
@@ -231,7 +244,7 @@ impl Peers {
         }
         for other in nodes.iter().filter(|other| **other != node) {
             if let Some(other) = self.others.get_mut(other) {
-                other.vouched = Some(Vouched { at: now.ms, by: node });
+                other.third_party = Some(ThirdPartyReport { at: now.ms, by: node });
             }
         }
         if let Some(peer) = self.others.get_mut(&node) {
@@ -253,7 +266,7 @@ impl Peers {
 
     /// A third node that has recently reported that it hears `node`.
     pub fn heard_by(&self, now: Now, node: NodeId, token_ms: u64) -> Option<NodeId> {
-        let Vouched { at, by } = self.others.get(&node)?.vouched?;
+        let ThirdPartyReport { at, by } = self.others.get(&node)?.third_party?;
         if now.ms < at + token_ms { Some(by) } else { None }
     }
 
@@ -281,26 +294,35 @@ impl Peers {
     /// began.
     pub(super) fn silent(&self, now: Now, node: NodeId, token_ms: u64) -> bool {
         let since = |peer: &Peer| peer.heard.map_or(0, |heard| heard.ms).max(peer.since);
-        self.awake(now) >= self.others.get(&node).map_or(0, since) + token_ms
+        self.unpaused_ms(now) >= self.others.get(&node).map_or(0, since) + token_ms
     }
 
-    /// Picks the next leader from `heirs`: the node with the most good paths and, in a tie, the node heard last.
-    pub fn heir(&self, heirs: &[NodeId], reach: impl Fn(NodeId) -> usize) -> Option<NodeId> {
-        let connected = |peer: &&Peer| peer.links.iter().any(|link| !link.sessions.is_empty());
-        let heard = |node: &NodeId| self.others.get(node).filter(connected).and_then(|peer| peer.heard);
-        let known = heirs.iter().filter_map(|node| Some((reach(*node), heard(node)?.ms, *node)));
-        known.max().map(|(_, _, node)| node)
+    /// Picks the next leader from `candidates`: the node with the highest `score` and, in a tie, the node heard last.
+    /// Only a node with an open session counts.
+    pub fn best_candidate(&self, candidates: &[NodeId], score: impl Fn(NodeId) -> usize) -> Option<NodeId> {
+        let mut ranked = Vec::new();
+        for node in candidates {
+            let Some(peer) = self.others.get(node) else { continue };
+            let is_connected = peer.links.iter().any(|link| !link.sessions.is_empty());
+            if is_connected && let Some(heard) = peer.heard {
+                ranked.push((score(*node), heard.ms, *node));
+            }
+        }
+        let (_, _, best) = ranked.into_iter().max()?;
+        Some(best)
     }
 
     /// How often a node of a two-node cluster has gone on without the other one, as far as `node` knows.
     pub fn epoch(&self, node: NodeId) -> u64 {
-        self.others.get(&node).and_then(|peer| peer.hello.as_ref()).map_or(0, |hello| hello.forced.0)
+        let Some(hello) = self.hello(node) else { return 0 };
+        let (epoch, _) = hello.forced;
+        epoch
     }
 
     /// When `node` was last heard, on the clock of [`Now`].
     pub fn heard_ms(&self, now: Now, node: NodeId) -> Option<u64> {
         let heard = self.others.get(&node)?.heard?.ms;
-        Some(now.ms.saturating_sub(self.awake(now).saturating_sub(heard)))
+        Some(now.ms.saturating_sub(self.unpaused_ms(now).saturating_sub(heard)))
     }
 
     /// The nodes that are present, that greeted with a configuration older than `version`, and that were not sent the
@@ -332,7 +354,7 @@ impl Peers {
     /// The names of the logs of all nodes that are present.
     pub fn stores(&self, now: Now, token_ms: u64) -> impl Iterator<Item = (NodeId, &str)> {
         let here = self.others.keys().filter(move |node| self.present(now, **node, token_ms));
-        here.filter_map(|node| Some((*node, self.store(*node)?)))
+        here.filter_map(|node| self.store(*node).map(|store| (*node, store)))
     }
 
     /// Whether `node` and `me` are the only voters, according to the greeting of `node`.

@@ -20,13 +20,21 @@ const TOKENS_UNTIL_SETTLED: u64 = 3;
 /// The largest number of attempts in a row to move the leadership. The pause grows after each one.
 const MAX_ATTEMPTS: u32 = 5;
 
+/// One attempt, or several in a row, to move the leadership to a node with better paths.
+#[derive(Debug, Clone, Copy, Default)]
+struct Moves {
+    /// The time of the last attempt.
+    at: u64,
+    attempts: u32,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Paths {
     /// The broken paths between running nodes. The key is the receiver and the sender that it does not hear. The value
     /// is when the path broke.
-    deaf: BTreeMap<(NodeId, NodeId), u64>,
-    /// When this node last tried to move the leadership to a node with better paths, and the number of attempts.
-    moved: Option<(u64, u32)>,
+    broken_paths: BTreeMap<(NodeId, NodeId), u64>,
+    /// This leader's attempts to hand the leadership over because of these paths.
+    moved: Option<Moves>,
 }
 
 impl Peers {
@@ -46,9 +54,9 @@ impl Peers {
     /// The third node that last reported hearing `node`, if the report is recent and proves that `node` was alive after
     /// this node last heard it.
     fn heard_later_by(&self, now: Now, node: NodeId, token_ms: u64) -> Option<NodeId> {
-        let vouched = self.others.get(&node)?.vouched?;
-        let is_recent = now.ms < vouched.at + token_ms && self.present(now, vouched.by, token_ms);
-        if is_recent && self.is_later(now, vouched.at, node, token_ms) { Some(vouched.by) } else { None }
+        let third_party = self.others.get(&node)?.third_party?;
+        let is_recent = now.ms < third_party.at + token_ms && self.present(now, third_party.by, token_ms);
+        if is_recent && self.is_later(now, third_party.at, node, token_ms) { Some(third_party.by) } else { None }
     }
 }
 
@@ -56,7 +64,7 @@ impl Paths {
     /// Runs with every tick: finds the broken paths. Returns the node that is to lead from now on, if it has better
     /// paths than this leader.
     pub fn due(&mut self, now: Now, view: &View) -> Option<NodeId> {
-        self.deaf = self.find_deaf(now, view);
+        self.broken_paths = self.find_broken_paths(now, view);
         if view.leads() {
             return self.better_leader(now, view);
         }
@@ -64,20 +72,20 @@ impl Paths {
         None
     }
 
-    fn find_deaf(&self, now: Now, view: &View) -> BTreeMap<(NodeId, NodeId), u64> {
+    fn find_broken_paths(&self, now: Now, view: &View) -> BTreeMap<(NodeId, NodeId), u64> {
         let is_running =
             |node: &NodeId| *node == view.me() || view.present(now, *node) || view.reached_by(now, *node).is_some();
         let running: Vec<NodeId> = view.conf.nodes.iter().map(|node| node.id).filter(is_running).collect();
-        let mut deaf = BTreeMap::new();
+        let mut broken_paths = BTreeMap::new();
         for listener in &running {
             for speaker in running.iter().filter(|speaker| *speaker != listener) {
                 if view.hears(now, *listener, *speaker) == Some(false) {
                     let path = (*listener, *speaker);
-                    deaf.insert(path, self.deaf.get(&path).copied().unwrap_or(now.ms));
+                    broken_paths.insert(path, self.broken_paths.get(&path).copied().unwrap_or(now.ms));
                 }
             }
         }
-        deaf
+        broken_paths
     }
 
     /// A node with more good paths than this leader, if this leader does not hear a node that others hear, or if a node
@@ -93,36 +101,39 @@ impl Paths {
             }
         };
 
-        if !self.deaf.iter().any(concerns_leader) {
+        if !self.broken_paths.iter().any(concerns_leader) {
             self.moved = None;
             return None;
         }
-        let (at, attempts) = self.moved.unwrap_or((0, 0));
-        let early = attempts > 0 && now.ms < at + (view.token_ms << attempts);
+        let Moves { at, attempts } = self.moved.unwrap_or_default();
+        let is_too_early = attempts > 0 && now.ms < at + (view.token_ms << attempts);
+        let is_handing_over = view.raw.raft.lead_transferee.is_some();
+        if is_too_early || attempts >= MAX_ATTEMPTS || is_handing_over {
+            return None;
+        }
 
         // After several failed attempts to fence a node, this node may be the leader because the agents of the other
         // hosts do not work. Then it keeps the leadership.
         let keeps_failing = |operation: &Operation| operation.node != me && operation.attempts >= 3;
-        if early
-            || attempts >= MAX_ATTEMPTS
-            || view.raw.raft.lead_transferee.is_some()
-            || view.state.fencing.all_pending().any(keeps_failing)
-        {
+        if view.state.fencing.all_pending().any(keeps_failing) {
             return None;
         }
 
         // The new leader must have strictly more paths. Otherwise the leadership would circle among nodes that each
         // miss a path.
-        let heir = view.heir().filter(|heir| view.merit(now, *heir) > view.merit(now, me))?;
-        self.moved = Some((now.ms, attempts + 1));
-        Some(heir)
+        let next_leader = view.best_next_leader()?;
+        if view.leader_score(now, next_leader) <= view.leader_score(now, me) {
+            return None;
+        }
+        self.moved = Some(Moves { at: now.ms, attempts: attempts + 1 });
+        Some(next_leader)
     }
 
     /// Notes about broken paths between running nodes.
     pub fn notes(&self, now: Now, view: &View) -> Vec<Note> {
-        let settled = self.deaf.iter().filter(|(_, since)| view.is_settled(now, **since));
+        let settled = self.broken_paths.iter().filter(|(_, since)| view.is_settled(now, **since));
         let notes = settled.filter_map(|((listener, speaker), _)| {
-            let both = self.deaf.contains_key(&(*speaker, *listener));
+            let both = self.broken_paths.contains_key(&(*speaker, *listener));
             if both && listener > speaker {
                 return None;
             }
@@ -155,6 +166,7 @@ impl View {
         self.peers.says(now, node, other, self.token_ms)
     }
 
+    /// Whether the path between two nodes is good: at least one direction is known to work, and none to be broken.
     fn linked(&self, now: Now, one: NodeId, other: NodeId) -> bool {
         match (self.hears(now, one, other), self.hears(now, other, one)) {
             (None, None) => false,
@@ -169,7 +181,7 @@ impl View {
 
     /// How good a leader `node` would be: the number of nodes that it has a good path to. 0 if this node has no good
     /// path to it, and so cannot hand the leadership over.
-    pub(crate) fn merit(&self, now: Now, node: NodeId) -> usize {
+    pub(crate) fn leader_score(&self, now: Now, node: NodeId) -> usize {
         if node == self.me() || self.linked(now, self.me(), node) { self.reach(now, node) } else { 0 }
     }
 

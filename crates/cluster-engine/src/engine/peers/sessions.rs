@@ -1,4 +1,6 @@
-//! The sessions with other nodes: when they open and end, and what arrives over them.
+//! Records the sessions with other nodes: when they open and end, and when a message last arrived over each.
+//!
+//! The daemon numbers its sessions, and `link` is such a number. `ring` is the index of the session's network.
 
 use cluster_conf::NodeId;
 
@@ -20,28 +22,28 @@ impl Peers {
 
     /// Notes a new session and its greeting. Returns false if the greeting says nothing new.
     pub fn greeted(&mut self, now: Now, link: u64, ring: usize, hello: &Hello) -> bool {
-        let ms = self.awake(now);
+        let ms = self.unpaused_ms(now);
         let Some(peer) = self.others.get_mut(&hello.node) else { return false };
-        let run = |hello: &Hello| (hello.incarnation, hello.store.clone());
-        let same_run = peer.hello.as_ref().filter(|known| run(known) == run(hello));
+        let same_run =
+            peer.hello.as_ref().filter(|known| known.incarnation == hello.incarnation && known.store == hello.store);
 
         // Two threads report two sessions, perhaps not in the order in which the sessions opened. So an older
         // greeting may come after a newer one.
         if same_run.is_some_and(|known| known.greeting > hello.greeting) {
             return false;
         }
-        let same = same_run.is_some_and(|known| known.greeting == hello.greeting);
-        if !same {
+        let is_same_greeting = same_run.is_some_and(|known| known.greeting == hello.greeting);
+        if !is_same_greeting {
             peer.links.iter_mut().for_each(|link| link.sessions.clear());
             peer.hears = None;
             peer.log = Log::default();
         }
-        let second = same && peer.links.iter().any(|link| !link.sessions.is_empty());
+        let is_further_session = is_same_greeting && peer.links.iter().any(|link| !link.sessions.is_empty());
         let Some(slot) = peer.links.get_mut(ring) else { return false };
         slot.sessions.insert(link);
         slot.heard = Some(ms);
         peer.heard = Some(Heard { ms, at: now.ms, unix: now.unix });
-        if second {
+        if is_further_session {
             // This session only repeats the greeting of an earlier session, and this node has newer information by now.
             return false;
         }
@@ -53,7 +55,7 @@ impl Peers {
 
     /// Notes a message of `node` over the session `link`. Returns false if that session has been replaced.
     pub fn heard(&mut self, now: Now, node: NodeId, link: u64) -> bool {
-        let ms = self.awake(now);
+        let ms = self.unpaused_ms(now);
         let Some(peer) = self.others.get_mut(&node) else { return false };
         let Some(ring) = peer.links.iter_mut().find(|ring| ring.sessions.contains(&link)) else { return false };
         ring.heard = Some(ms);
@@ -81,10 +83,10 @@ impl Peers {
         peer.is_some_and(|peer| peer.closed.is_some() && peer.closed == peer.heard.map(|heard| heard.ms))
     }
 
-    /// Keeps records of exactly these nodes from now on. Returns the sessions of nodes that had no record before. The
-    /// oldest session comes first, because it may belong to a former run.
+    /// Keeps records of exactly these nodes from now on. Returns the sessions of nodes that had no record before, each
+    /// as its number, its network and its greeting. The oldest comes first, because it may belong to a former run.
     pub fn follow(&mut self, nodes: &[NodeId], now: Now) -> Vec<(u64, usize, Hello)> {
-        let since = self.awake(now);
+        let since = self.unpaused_ms(now);
         self.others.retain(|node, _| nodes.contains(node));
         for node in nodes {
             self.others.entry(*node).or_insert_with(|| Peer { since, ..Peer::default() });

@@ -1,4 +1,7 @@
-//! How long the cluster waits for a lost node before it fences it.
+//! How long the leader waits for a lost node before it fences it.
+//!
+//! A fencing ends all guests of the host. So a node gets more time when it is likely to come back by itself: when its
+//! daemon restarts, when the host boots, or when the whole network has just been down.
 
 use cluster_conf::{FenceDaemon, NodeId};
 use nines_proto::ctl::{Note, NoteKind, utc};
@@ -31,7 +34,7 @@ impl Fencer {
             (true, None) => {
                 self.quorate_at = Some(now.ms);
                 if self.inquorate_at.is_some_and(|at| now.ms >= at + LONG_OUTAGE_MS) {
-                    self.spared_until = now.ms + RETURN_TIMEOUT_MS;
+                    self.postponed_until = now.ms + RETURN_TIMEOUT_MS;
                 }
             }
             _ => {}
@@ -39,8 +42,8 @@ impl Fencer {
     }
 
     /// Whether the leader delays this fencing after an outage. It never delays a fencing that a client has asked for.
-    pub(super) fn spares(&self, now: Now, operation: &Operation) -> bool {
-        now.ms < self.spared_until && operation.waiting.is_empty()
+    pub(super) fn postpones(&self, now: Now, operation: &Operation) -> bool {
+        now.ms < self.postponed_until && operation.waiting.is_empty()
     }
 
     /// Until when a silent node is expected to be booting. This applies if the node shut down in an orderly way, or has
@@ -48,10 +51,14 @@ impl Fencer {
     /// client waits for its locks.
     pub fn boots_until(&self, now: Now, view: &View, node: NodeId) -> Option<u64> {
         let heard = view.peers.heard_ms(now, node);
-        let since = match (view.went_down(node), self.quorate_at) {
-            (true, _) => self.lost_at.get(&node).copied().max(heard)?,
-            (false, Some(quorate)) if heard.is_none() => quorate,
-            _ => return None,
+        let since = if view.went_down(node) {
+            // The later of the two times. `None` is less than any time.
+            let lost_at = self.lost_at.get(&node).copied();
+            lost_at.max(heard)?
+        } else if heard.is_none() {
+            self.quorate_at?
+        } else {
+            return None;
         };
         let until = since + ms(view.conf.fence_daemon.boot_delay);
         if self.awaited.contains(&node) || now.ms >= until { None } else { Some(until) }
@@ -104,11 +111,11 @@ impl Fencer {
         let lost_for = now.ms.saturating_sub(*self.lost_at.get(&node)?);
 
         // An armed node is soon reset by its own watchdog.
-        let is_dying = member.armed && leases.dead_by(view, node).is_some_and(|moment| now.ms < moment);
-        if self.boots_until(now, view, node).is_some() && (!member.armed || is_dying) {
+        let awaits_reset = member.armed && leases.dead_by(view, node).is_some_and(|moment| now.ms < moment);
+        if self.boots_until(now, view, node).is_some() && (!member.armed || awaits_reset) {
             return None;
         }
-        if lost_for < view.patience_with(node) {
+        if lost_for < view.wait_before_fencing(node) {
             return None;
         }
 
@@ -118,7 +125,7 @@ impl Fencer {
         // An infinite `post_join_delay` applies only to nodes that never joined. Other nodes get the default.
         let join_delay = view.conf.fence_daemon.post_join_delay.or(FenceDaemon::default().post_join_delay);
         let may_be_starting = join_delay.is_some_and(|delay| since_quorum < ms(delay));
-        if !has_failed && (may_be_starting || is_dying) {
+        if !has_failed && (may_be_starting || awaits_reset) {
             return None;
         }
 
@@ -147,13 +154,15 @@ impl View {
     }
 
     /// How long the cluster waits for a lost node before it fences the node, in milliseconds.
-    pub(crate) fn patience_with(&self, node: NodeId) -> u64 {
+    pub(crate) fn wait_before_fencing(&self, node: NodeId) -> u64 {
         let post_fail_delay = self.post_fail_delay();
         let Some(member) = self.member(node) else { return post_fail_delay };
-        let usual = match (member.restarts, self.peers.has_closed(node)) {
-            (true, _) => RESTART_TIMEOUT_MS,
-            (false, true) => RESPAWN_TIMEOUT_MS,
-            (false, false) => return post_fail_delay,
+        let usual = if member.restarts {
+            RESTART_TIMEOUT_MS
+        } else if self.peers.has_closed(node) {
+            RESPAWN_TIMEOUT_MS
+        } else {
+            return post_fail_delay;
         };
         // The wait for an armed node is limited to the watchdog's timeout. So is the wait for the other node of a pair,
         // because this host's own watchdog may be running too. A node that announces its restart raises its timeout.
