@@ -1,4 +1,8 @@
-//! The time after which a host that is no longer a member has certainly reset itself.
+//! Computes the bound: the time after which the watchdog of a host that is no longer a member has certainly reset it.
+//! The other nodes may then give that host's locks away. The related time limits are here too.
+//!
+//! A member has a lease, which the leader keeps renewing. When the lease ends, the host feeds its watchdog for a
+//! further time, the grace (`quorum_grace` in cluster.conf). Then the watchdog's timeout passes.
 
 use std::time::Duration;
 
@@ -23,14 +27,14 @@ const SLOW_AGENT_TIME: Duration = Duration::from_secs(10);
 const SLOW_RESTART_TIME: Duration = Duration::from_secs(25);
 
 /// The `quorum_grace` that a node of a pair needs, so that it can fence the other node before its own watchdog resets
-/// it. `patience` is how long the node waits for the return of the other node before it fences.
+/// it. `wait` is how long the node waits for the return of the other node before it fences.
 #[must_use]
-pub fn grace_of_pair(patience: Duration) -> Duration {
-    HEAD_START + SLOW_AGENT_TIME + patience
+pub fn grace_of_pair(wait: Duration) -> Duration {
+    HEAD_START + SLOW_AGENT_TIME + wait
 }
 
-/// The grace of a host whose daemon has announced its restart. A grace that suffices for a seal does not suffice for a
-/// busy host to start the daemon again.
+/// The grace of a host whose daemon has announced its restart. The usual grace may be too short for a busy host to
+/// start the daemon again.
 #[must_use]
 pub fn grace_of_restart(grace: Duration) -> Duration {
     (grace * 5).min(SLOW_RESTART_TIME).max(grace)
@@ -41,9 +45,13 @@ pub fn grace_of_restart(grace: Duration) -> Duration {
 pub struct Bound {
     /// How long a lease, the proof of membership, lasts.
     pub lease: Duration,
+    /// How long the host feeds its watchdog after its lease.
     pub grace: Duration,
+    /// See [`DECIDE_TIME`].
     pub decide: Duration,
+    /// The watchdog's timeout.
     pub watchdog: Duration,
+    /// The time from that timeout until the machine writes nothing more.
     pub reset: Duration,
 }
 

@@ -78,8 +78,10 @@ const MAX_FINDINGS: usize = 1000;
 pub fn check(text: &str, agents: Option<&dyn Agents>) -> Report {
     let read = Conf::parse("", text);
     // If the text is not XML, only `read` has the error, and there is nothing else to check.
-    let list =
-        Document::parse(text).map_or_else(|_| Vec::new(), |document| collect(&document, read.as_ref().ok(), agents));
+    let list = match Document::parse(text) {
+        Ok(document) => collect(&document, read.as_ref().ok(), agents),
+        Err(_) => Vec::new(),
+    };
     report(list, read)
 }
 
@@ -120,7 +122,7 @@ fn report(mut list: Vec<Finding>, read: Result<Conf, ConfError>) -> Report {
 /// Adds an error or warning of the reader, unless the schema check has a finding at the same position. The schema's
 /// finding is more helpful, because it suggests a correction.
 fn add_unless_known(list: &mut Vec<Finding>, severity: Severity, ConfError { at, what, .. }: &ConfError) {
-    let is_there = |known: &Finding| (known.severity, known.line, known.column) == (severity, at.row, at.col);
+    let is_there = |known: &Finding| known.severity == severity && known.line == at.row && known.column == at.col;
     if list.len() <= MAX_FINDINGS && !list.iter().any(is_there) {
         list.push(Finding { severity, line: at.row, column: at.col, what: what.clone() });
     }
@@ -144,7 +146,11 @@ impl<'a> Findings<'a, '_> {
     /// that of its `fencedevice`.
     fn option(&self, device: Node<'a, '_>, names: &[&str]) -> Option<&'a str> {
         let of = |node: Node<'a, '_>| names.iter().find_map(|name| node.attribute(*name));
-        of(device).or_else(|| device.attribute("name").and_then(|name| of(*self.declared.get(name)?)))
+        if let Some(value) = of(device) {
+            return Some(value);
+        }
+        let fencedevice = self.declared.get(device.attribute("name")?)?;
+        of(*fencedevice)
     }
 
     /// The name of the device's agent.

@@ -1,8 +1,9 @@
 //! The configuration in cluster.conf: the nodes, and the settings that all of them must share.
 //!
-//! The file has cman's format, see cluster.conf(5). A file that has been in use for years must still
-//! work. So elements for other programs of the cman suite are accepted and ignored, and unknown elements
-//! are ignored with a warning. Only malformed XML, wrong values and contradictions are errors.
+//! The file has the format of cman, the cluster manager of Red Hat's former cluster suite. See cluster.conf(5).
+//! A file that has been in use for years must still work. So elements for other programs of that suite are accepted and
+//! ignored, and unknown elements are ignored with a warning. Only malformed XML, wrong values and contradictions are
+//! errors.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
@@ -37,7 +38,9 @@ pub struct Conf {
     /// How long a node may be silent before it is lost.
     pub token: Duration,
     pub port: u16,
+    /// The cluster has two nodes, and one may go on alone after it has fenced the other.
     pub two_node: bool,
+    /// The file with the cluster's key. `None` means [`KEY`].
     pub keyfile: Option<PathBuf>,
     pub fence_daemon: FenceDaemon,
     pub watchdog: Option<Watchdog>,
@@ -62,8 +65,9 @@ pub struct ClusterNode {
     pub altnet: bool,
     /// The fence methods, in the order in which they are tried.
     pub methods: Vec<Method>,
-    /// The methods that fence nobody before a trial, see [`crate::proof`].
+    /// The methods that are not used until a test has shown that they switch this very machine, see [`crate::proof`].
     pub unproven: Vec<Method>,
+    /// The records of such tests.
     pub proofs: Vec<crate::proof::Proof>,
     /// The devices of `<unfence>`. The node runs their agents itself, before it gets its first lock.
     pub unfence: Vec<Device>,

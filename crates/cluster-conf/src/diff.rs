@@ -5,6 +5,7 @@ const CONTEXT: usize = 3;
 /// The largest number of line pairs to compare. Above that, the whole range that differs is shown as replaced.
 const MAX_PAIRS: usize = 16 << 20;
 
+/// One line of the difference: which of the two texts have it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     Both,
@@ -37,6 +38,7 @@ fn lines(text: &str) -> Vec<&str> {
     text.split_inclusive('\n').collect()
 }
 
+/// Appends the hunk for `steps[from..until]` to `out`, with its `@@` line.
 fn hunk(out: &mut String, steps: &[Step], from: usize, until: usize, old: &[&str], new: &[&str]) {
     let count = |range: &[Step], skipped: Step| range.iter().filter(|step| **step != skipped).count();
     let mut in_old = count(&steps[..from], Step::New);

@@ -9,6 +9,7 @@ use roxmltree::{Document, Node};
 
 use crate::{ConfError, NodeId, grace_of_pair};
 
+/// The attributes of `<cman>` that make two nodes a pair, in which one may go on alone.
 const PAIR: &str = "two_node=\"1\" expected_votes=\"1\"";
 
 /// A hash of the text, in hexadecimal. Nodes compare it to see whether they have the same text.
@@ -18,8 +19,8 @@ pub fn hash(text: &str) -> String {
 }
 
 /// Removes the node `id` from `text` and increments the version. Also removes `two_node` and `expected_votes`, because
-/// their values were right only with that node. Two nodes that are left become a pair, if they can be one, and get the
-/// grace that a pair needs.
+/// their values were right only with that node. Two nodes that are left become a pair, if they can be one. Their
+/// watchdog then gets a `quorum_grace` that is long enough for one to fence the other.
 ///
 /// # Errors
 /// `text` is not a cluster.conf, has no such node, or has only that one.
@@ -34,8 +35,8 @@ pub fn without(text: &str, id: NodeId) -> anyhow::Result<String> {
     let list = root.children().find(|node| node.has_tag_name("clusternodes")).context("<clusternodes> is missing")?;
     let nodes: Vec<Node<'_, '_>> = list.children().filter(|node| node.has_tag_name("clusternode")).collect();
     ensure!(nodes.len() > 1, "the only node cannot be removed");
-    let place = nodes.iter().position(|node| node.attribute("nodeid").is_some_and(|text| text.parse() == Ok(id.0)));
-    let node = &nodes[place.context("cluster.conf has no <clusternode> with this node's nodeid")?];
+    let has_id = |node: &&Node<'_, '_>| node.attribute("nodeid").is_some_and(|text| text.parse() == Ok(id.0));
+    let node = nodes.iter().find(has_id).context("cluster.conf has no <clusternode> with this node's nodeid")?;
     let version = root.attribute_node("config_version").context("config_version is missing")?;
     let next: u32 = version.value().parse().context("config_version")?;
     let next = next.checked_add(1).context("config_version is the highest possible, and cannot be raised")?;

@@ -1,4 +1,5 @@
-//! The fencing part of cluster.conf: devices, methods, delays, the watchdog.
+//! The types for the fencing part of cluster.conf: devices, methods, delays, the watchdog. An agent is the program that
+//! controls a fence device, such as a power switch. A method is a set of devices that together switch one node off.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A task for fence agents, and its result.
+//! A task for fence agents, and its result. The cluster's engine creates the task, and the crate `fence` runs it. The
+//! types are here because both depend on this crate.
 
 use crate::{Device, Method};
 

@@ -1,4 +1,7 @@
-//! Whether two nodes can be a pair, in which one goes on alone when the other one has left or is fenced.
+//! Decides whether two nodes can be a pair. In a pair, one node goes on alone when the other has left or is fenced.
+//!
+//! That needs working fence devices on both nodes. With a watchdog, it also needs a `quorum_grace` (the grace) that
+//! lets the survivor fence the other node before its own watchdog resets it. A witness is a node that only votes.
 
 use crate::bound::grace_of_pair;
 use crate::fence::is_a_person;
@@ -13,9 +16,9 @@ impl Conf {
             node.methods.iter().flat_map(|method| &method.devices).any(|device| !is_a_person(&device.agent))
         };
         let grace = grace_of_pair(self.fence_daemon.post_fail_delay);
-        self.may_pair(nodes)
-            && self.watchdog.as_ref().is_none_or(|watchdog| watchdog.quorum_grace >= grace)
-            && nodes.into_iter().all(|node| self.node(node).is_some_and(has_device))
+        let has_time = self.watchdog.as_ref().is_none_or(|watchdog| watchdog.quorum_grace >= grace);
+        let both_have_devices = nodes.into_iter().all(|node| self.node(node).is_some_and(has_device));
+        self.may_pair(nodes) && has_time && both_have_devices
     }
 
     /// Whether two of the nodes could fence each other, if the grace left them the time.
@@ -30,9 +33,11 @@ impl Conf {
     /// never be the only survivor. Their fence delays must keep them from fencing each other at the same moment.
     fn may_pair(&self, nodes: [NodeId; 2]) -> bool {
         let is_fit = |node: &ClusterNode| node.votes > 0 && !node.witness && node.unfence.is_empty();
+        let both_are_fit = nodes.into_iter().all(|node| self.node(node).is_some_and(is_fit));
+        // Equal delays are safe, because the node with the lower id then fences first.
         let apart = (self.fence_delay(nodes[0]) - self.fence_delay(nodes[1])).abs();
-        nodes.into_iter().all(|node| self.node(node).is_some_and(is_fit))
-            && !(f64::EPSILON..self.token.as_secs_f64()).contains(&apart)
+        let delays_are_close = (f64::EPSILON..self.token.as_secs_f64()).contains(&apart);
+        both_are_fit && !delays_are_close
     }
 
     /// How long the devices of the first method wait before they fence `node`, in seconds. If the two nodes of a pair
@@ -88,7 +93,8 @@ impl Conf {
             ));
         }
         let lacks_time_to_fence = next.may_become_pair() && !next.can_fence_each_other(two);
-        if self.voters().len() <= 2 || next.two_node && !lacks_time_to_fence || next.watchdog.is_none() {
+        let is_working_pair = next.two_node && !lacks_time_to_fence;
+        if self.voters().len() <= 2 || is_working_pair || next.watchdog.is_none() {
             return None;
         }
         Some(format!(

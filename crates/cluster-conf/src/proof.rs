@@ -1,7 +1,9 @@
-//! Which fence methods have been seen to reset their own machine.
+//! Records in cluster.conf which fence methods have been seen to reset the right machine.
 //!
-//! A device that switches another machine reports success too. So cluster-setup writes a new method as `<unproven>`, which
-//! no version uses for a fencing. A trial makes it a `<method>` with a `<proof>`. A `<method>` without one counts all the same.
+//! A device that is wired to another machine reports success too. So cluster-setup writes a new method as an
+//! `<unproven>` element, which is never used for a fencing. `cluster-fence test --really` then runs a trial: it
+//! power-cycles the node with that method, and watches the node reboot. After that the element becomes a `<method>`
+//! with a `<proof>`. A `<method>` without a proof, as in a file written by hand, is used all the same.
 
 use std::ops::Range;
 
@@ -45,14 +47,18 @@ impl Method {
 }
 
 impl ClusterNode {
-    /// The methods that wait for their trial, and then those that count.
+    /// The unproven methods, and then those that are used for fencing.
     pub fn all_methods(&self) -> impl Iterator<Item = &Method> {
         self.unproven.iter().chain(&self.methods)
     }
 
+    /// Whether the method is used for fencing, and has a proof that fits its present options.
     #[must_use]
     pub fn is_proven(&self, method: &Method) -> bool {
-        let fits = |proof: &Proof| proof.fingerprint.as_ref().is_none_or(|it| *it == method.fingerprint());
+        let fits = |proof: &Proof| match &proof.fingerprint {
+            Some(fingerprint) => *fingerprint == method.fingerprint(),
+            None => true,
+        };
         self.methods.contains(method) && self.proofs.iter().any(|proof| proof.method == method.name && fits(proof))
     }
 
@@ -63,7 +69,7 @@ impl ClusterNode {
         self.all_methods().find(|method| has_device(method) && !self.is_proven(method))
     }
 
-    /// All methods in the order for a test, because only the first one is really switched.
+    /// All methods, with the one that is to be proven first. A test really switches only the first method.
     #[must_use]
     pub fn methods_to_test(&self) -> Vec<Method> {
         let next = self.next_to_prove();
@@ -73,7 +79,8 @@ impl ClusterNode {
     }
 }
 
-/// Has this method of `node` count, with a proof. Hosts that can then become a pair get the grace that they need.
+/// Returns `text` with this method of `node` as a proven `<method>`. If hosts can become a pair because of that, their
+/// watchdog gets the `quorum_grace` that a pair needs.
 ///
 /// # Errors
 /// `text` is not a cluster.conf, or its node has no such method.
@@ -91,7 +98,7 @@ pub fn with_proof(text: &str, node: &str, method: &Method) -> Result<String> {
     Ok(text)
 }
 
-/// Has this method of `node` wait for a trial, and count no longer.
+/// Returns `text` with this method of `node` as `<unproven>`, so that it is no longer used for fencing.
 ///
 /// # Errors
 /// As [`with_proof`].
@@ -99,7 +106,8 @@ pub fn with_unproven(text: &str, node: &str, method: &Method) -> Result<String> 
     rewritten(text, node, method, "unproven", "")
 }
 
-/// Takes all proofs from a node that runs on another machine now. The methods that have always counted go on counting.
+/// Returns `text` without the proofs of a node that runs on another machine now. Its methods that were once
+/// `<unproven>` become that again. The others stay in use.
 ///
 /// # Errors
 /// `text` is not a cluster.conf, or has no such node.
@@ -128,8 +136,10 @@ fn rewritten(text: &str, node: &str, method: &Method, tag: &str, proof: &str) ->
     let document = Document::parse(text)?;
     let is_node = |it: &Node<'_, '_>| it.has_tag_name("clusternode") && it.attribute("name") == Some(node);
     let fences = document.descendants().filter(is_node).flat_map(|it| children(it, "fence"));
+    // The elements in the order of `all_methods`, so that each can be matched with its parsed method.
     let elements = ["unproven", "method"].map(|tag| fences.clone().flat_map(move |fence| children(fence, tag)));
-    let mut methods = elements.into_iter().flatten().zip(find(&conf, node)?.all_methods());
+    let known_node = find(&conf, node)?;
+    let mut methods = elements.into_iter().flatten().zip(known_node.all_methods());
     let (element, _) = methods
         .find(|(_, known)| *known == method)
         .with_context(|| format!("the fence method {} of {node} has changed in cluster.conf", method.name))?;

@@ -38,7 +38,7 @@ struct Reader<'a, 'input> {
     warnings: Vec<ConfError>,
 }
 
-/// Sections that cause no warning: those for other programs of the cman suite, and `fencedevices`, which
+/// Sections that cause no warning: those for other programs of cman's cluster suite, and `fencedevices`, which
 /// [`fence_devices`] reads.
 const IGNORED: [&str; 9] =
     ["fence_xvmd", "dlm", "gfs_controld", "group", "logging", "rm", "clvmd", "uidgid", "fencedevices"];
@@ -77,6 +77,8 @@ impl<'a, 'input> Reader<'a, 'input> {
         }
     }
 
+    /// The number in the attribute `name`, or `None` if there is no such attribute. A value that is no number, or for
+    /// which `fits` is false, is an error. `wanted` describes the allowed values in that error.
     fn number<T: std::str::FromStr>(
         &self,
         node: Node<'a, 'input>,
@@ -407,7 +409,13 @@ pub(crate) fn keyfile(cman: Node<'_, '_>) -> Option<PathBuf> {
 /// The `fencedevice`s by name. If two have the same name, the last one counts.
 pub(crate) fn fence_devices<'a, 'input>(root: Node<'a, 'input>) -> BTreeMap<&'a str, Node<'a, 'input>> {
     let devices = root.descendants().filter(|node| node.has_tag_name("fencedevice"));
-    devices.filter_map(|device| Some((device.attribute("name")?, device))).collect()
+    let mut by_name = BTreeMap::new();
+    for device in devices {
+        if let Some(name) = device.attribute("name") {
+            by_name.insert(name, device);
+        }
+    }
+    by_name
 }
 
 /// The names of the attributes that the schema has for this element.

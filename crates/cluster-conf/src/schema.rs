@@ -23,6 +23,7 @@ pub struct Element {
 
 use Kind::{Flag, Number, Text};
 
+/// An element that may have only these attributes and children.
 const fn closed(
     name: &'static str,
     attributes: &'static [(&'static str, Kind)],
@@ -31,6 +32,7 @@ const fn closed(
     Element { name, attributes, children, open: false }
 }
 
+/// An element that may have any further attributes and children.
 const fn open(name: &'static str, attributes: &'static [(&'static str, Kind)]) -> Element {
     Element { name, attributes, children: &[], open: true }
 }

@@ -46,8 +46,9 @@ pub fn without_secrets(text: &str) -> Option<String> {
     for node in document.descendants() {
         let secret = node.attributes().filter(|attribute| is_secret_of(node, attribute.name()));
         hidden.extend(secret.map(|attribute| (attribute.range_value(), HIDDEN)));
-        let named = node.parent_element().is_some_and(|parent| is_secret_of(parent, parent.tag_name().name()));
-        if node.is_text() && named {
+        let is_in_secret_element =
+            node.parent_element().is_some_and(|parent| is_secret_of(parent, parent.tag_name().name()));
+        if node.is_text() && is_in_secret_element {
             hidden.push((node.range(), HIDDEN));
         } else if (node.is_comment() || node.is_pi()) && is_secret(&text[node.range()]) {
             hidden.push((node.range(), "<!-- *** -->"));

@@ -1,4 +1,5 @@
-//! Asks the fence agents about their devices, and whether a method can turn a node off.
+//! The part of the check of cluster.conf that needs this host: it asks the installed fence agents about the options of
+//! their devices, whether a method can turn a node off, and whether the names of the nodes have usable addresses.
 
 use roxmltree::Node;
 
@@ -43,6 +44,7 @@ pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, agents: &dyn Agents, findings:
     }
 }
 
+/// Reports what the agents find wrong with `devices`. `at` is the XML element that contains these devices.
 fn ask<'a>(at: Node<'a, '_>, devices: &[Device], agents: &dyn Agents, findings: &mut Findings<'a, '_>) {
     for (element, device) in super::devices(at).zip(devices).filter(|(_, device)| !is_a_person(&device.agent)) {
         for (severity, what) in agents.device(device) {

@@ -1,4 +1,5 @@
-//! Finds fence devices that cannot work, or that would fence another node.
+//! The checks of cluster.conf that are about fencing. They find fence devices that cannot work, or that would fence
+//! another node. A plug is the option that selects one machine on a device that switches several.
 
 use std::collections::BTreeMap;
 
@@ -20,11 +21,19 @@ const BY_NODE: [&str; 6] =
 /// Programs that people name as agents to try a cluster without a fence device.
 const PRETEND: [&str; 8] = ["true", "echo", "cat", "logger", "sleep", "fence_dummy", "fence_true", "fence_null"];
 
-/// What identifies a power outlet: agent, address, plug, and the [`WITHIN`] attributes.
+/// What identifies a power outlet.
 ///
 /// Two devices count as the same if they may switch the same outlet, which is reason enough for a finding. The crate
 /// `fence` has to be certain that two devices are the same, so it compares all attributes.
-type Outlet<'a> = (&'a str, &'a str, Option<&'a str>, Vec<&'a str>);
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Outlet<'a> {
+    agent: &'a str,
+    /// The device's address or, if it has none, its name.
+    device: &'a str,
+    plug: Option<&'a str>,
+    /// The values of the [`WITHIN`] attributes.
+    within: Vec<&'a str>,
+}
 
 pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_>) {
     wrong_nodes(root, findings);
@@ -41,9 +50,12 @@ pub fn leave_running<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
         let agents = |of| -> Vec<String> { devices(of).map(|device| findings.agent_of(device).to_owned()).collect() };
         let unfence = child(element, "unfence").map(agents).unwrap_or_default();
         let name = element.attribute("name").unwrap_or_default();
-        let faults: Vec<_> = all_methods(element)
-            .filter_map(|method| Some((method, leaves_running(&agents(method), &unfence)?)))
-            .collect();
+        let mut faults = Vec::new();
+        for method in all_methods(element) {
+            if let Some(why) = leaves_running(&agents(method), &unfence) {
+                faults.push((method, why));
+            }
+        }
         for (method, why) in faults {
             let label = method.attribute("name").unwrap_or_default();
             findings.error(method, format!("method `{label}' of {name}: {why}"));
@@ -60,11 +72,13 @@ fn wrong_nodes<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
     let mut users: BTreeMap<Outlet<'_>, &str> = BTreeMap::new();
     for element in clusternodes(root) {
         let Some(node) = element.attribute("name") else { continue };
-        let own = [Some(node), child(element, "altname").and_then(|alt| alt.attribute("name"))];
+        let altname = child(element, "altname").and_then(|alt| alt.attribute("name"));
         for device in all_methods(element).flat_map(devices) {
             let agent = findings.agent_of(device);
             let name = device.attribute("name").unwrap_or_default();
-            if let Some(other) = findings.option(device, &["nodename"]).filter(|other| *other != node) {
+            if let Some(other) = findings.option(device, &["nodename"])
+                && other != node
+            {
                 let what = format!("fence device `{name}' of {node} has nodename=\"{other}\": it would fence {other}");
                 findings.add_at_attribute(Severity::Error, device, "nodename", what);
             }
@@ -72,7 +86,9 @@ fn wrong_nodes<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
                 continue;
             }
             let address = findings.option(device, &addresses);
-            if let Some(address) = address.filter(|address| own.contains(&Some(*address))) {
+            if let Some(address) = address
+                && (address == node || altname == Some(address))
+            {
                 let what = format!(
                     "fence device `{name}' of {node} is at {address}, which is {node} itself: it does not answer when {node} is lost"
                 );
@@ -85,7 +101,7 @@ fn wrong_nodes<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
             let within = WITHIN.iter().filter_map(|name| findings.option(device, &[name])).collect();
             // Devices with the same address are the same device, whatever their names. A device without an address is
             // identified by its name.
-            let outlet = (agent, address.unwrap_or(name), plug, within);
+            let outlet = Outlet { agent, device: address.unwrap_or(name), plug, within };
             let other = *users.entry(outlet).or_insert(node);
             if other != node {
                 let what = match plug {

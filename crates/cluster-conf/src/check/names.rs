@@ -1,4 +1,5 @@
-//! Compares names and values with the schema.
+//! The part of the check of cluster.conf that compares the names of elements and attributes, and their values, with the
+//! [`schema`]. It finds typing errors, and suggests the name that was meant.
 
 use nines_cli::did_you_mean;
 use roxmltree::Node;

@@ -1,4 +1,5 @@
-//! Finds timeouts and delays that contradict each other.
+//! The part of the check of cluster.conf that finds timeouts and delays which contradict each other. For example, a
+//! watchdog timeout that is too short would reset healthy hosts during the election of a leader.
 
 use std::time::Duration;
 
@@ -121,8 +122,11 @@ fn check_agent<'a>(device: Node<'a, '_>, bound: Option<&Bound>, findings: &mut F
         }
     }
 
-    let seconds_of =
-        |name: &str| number(&[name]).and_then(Result::ok).filter(|number| number.is_finite()).unwrap_or(0.0);
+    // A missing or infinite value counts as 0.
+    let seconds_of = |name: &str| match number(&[name]) {
+        Some(Ok(seconds)) if seconds.is_finite() => seconds,
+        _ => 0.0,
+    };
     let pauses = seconds_of("delay") + seconds_of("power_wait");
     let given = match findings.option(device, &["timeout"]) {
         Some(_) => seconds_of("timeout"),
@@ -141,7 +145,9 @@ fn check_agent<'a>(device: Node<'a, '_>, bound: Option<&Bound>, findings: &mut F
         findings.add_at_attribute(Severity::Warning, device, "timeout", what);
     }
 
-    if let Some(after) = bound.map(Bound::after_lease).filter(|after| pauses >= after.as_secs_f64()) {
+    if let Some(after) = bound.map(Bound::after_lease)
+        && pauses >= after.as_secs_f64()
+    {
         let what =
             format!("fence device `{name}' pauses {pauses} s; a lost host has reset itself after {}", seconds(after));
         findings.add_at_attribute(Severity::Warning, device, "delay", what);

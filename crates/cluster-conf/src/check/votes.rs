@@ -1,4 +1,6 @@
-//! Finds out whether one failure can stop the cluster: with an even number of votes, or with only one network.
+//! The part of the check of cluster.conf that finds out whether one failure can stop the cluster: with an even number
+//! of votes, or with only one network. It also checks witnesses, the nodes that only vote, and `altname`, a node's name
+//! on the second network.
 
 use roxmltree::Node;
 
@@ -9,9 +11,11 @@ pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_
     let Some(list) = child(root, "clusternodes") else { return };
     let votes = conf.voters().len();
     if votes.is_multiple_of(2) && !conf.two_node {
+        let may_be_pair = votes == 2 && conf.nodes.iter().all(|node| !node.witness);
+        let other_way = if may_be_pair { ", or two_node=\"1\"" } else { "" };
         let what = format!(
-            "{votes} votes: a cluster cut in two halves stops on both sides; add a clusternode with witness=\"1\"{}",
-            if votes == 2 && conf.nodes.iter().all(|node| !node.witness) { ", or two_node=\"1\"" } else { "" }
+            "{votes} votes: a cluster cut in two halves stops on both sides; add a clusternode with \
+             witness=\"1\"{other_way}"
         );
         findings.warning(list, what);
     }
