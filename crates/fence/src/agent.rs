@@ -1,4 +1,5 @@
-//! Finds fence agents by name, and calls one with a deadline.
+//! Finds fence agents by name, and calls one with a deadline. An agent is the program that controls a fence device,
+//! such as `fence_ipmilan`.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -24,8 +25,15 @@ pub struct Agents {
     cache: Arc<Mutex<Cache>>,
 }
 
-/// The metadata of agents by program path, each with the program's modification time.
-type Cache = BTreeMap<PathBuf, (Option<SystemTime>, Arc<Metadata>)>;
+/// The metadata of agents, by the path of the program.
+type Cache = BTreeMap<PathBuf, Cached>;
+
+#[derive(Debug)]
+pub(crate) struct Cached {
+    /// The program's modification time when it was asked, if that could be read.
+    pub modified: Option<SystemTime>,
+    pub metadata: Arc<Metadata>,
+}
 
 /// The result of a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +63,7 @@ pub enum CallError {
     Watch { agent: String, source: io::Error },
 }
 
+/// The end of the message about a killed agent, with the last line that it has printed.
 fn after(last: &str) -> String {
     if last.is_empty() { String::new() } else { format!("; its last line was: {last}") }
 }
@@ -83,12 +92,12 @@ impl Agents {
     /// # Errors
     /// There is no such agent ([`CallError::Missing`]).
     pub fn find(&self, agent: &str) -> Result<PathBuf, CallError> {
-        let plain = !agent.is_empty() && !agent.contains('/') && ![".", ".."].contains(&agent);
-        let runs = |path: &PathBuf| {
+        let is_plain_name = !agent.is_empty() && !agent.contains('/') && ![".", ".."].contains(&agent);
+        let is_executable = |path: &PathBuf| {
             fs::metadata(path).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
         };
         let mut paths = self.directories.iter().map(|directory| directory.join(agent));
-        paths.find(|path| plain && runs(path)).ok_or_else(|| {
+        paths.find(|path| is_plain_name && is_executable(path)).ok_or_else(|| {
             let shown: Vec<_> = self.directories.iter().map(|directory| directory.display().to_string()).collect();
             CallError::Missing { agent: agent.into(), directories: shown.join(", ") }
         })

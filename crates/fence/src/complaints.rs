@@ -1,4 +1,5 @@
-//! Checks a device of cluster.conf against its agent's metadata.
+//! Checks a fence device of cluster.conf against its agent's metadata, which list the agent's options and actions. So
+//! `cluster-conf check` finds a wrong option before a fencing fails because of it.
 
 use cluster_conf::Device;
 use cluster_conf::check::Severity;
@@ -33,14 +34,17 @@ impl Metadata {
                 if name.starts_with("pcmk_") {
                     complaints.push((Severity::Warning, format!("{name} is an option of pacemaker and is ignored")));
                 } else if !COMMON.contains(&name.as_str()) && !options::is_action(name) {
-                    complaints.push((Severity::Warning, format!("{agent} does not know {name}{}", self.near(name))));
+                    complaints
+                        .push((Severity::Warning, format!("{agent} does not know {name}{}", self.spelling_hint(name))));
                 }
                 continue;
             };
             let content = self.parameter(known).map(|parameter| &parameter.content);
             if content == Some(&Content::Boolean) && value.is_empty() {
                 complaints.push((Severity::Warning, format!("{name} has no value, so {agent} ignores it")));
-            } else if let Some(wanted) = content.and_then(|content| content.refuses(value.trim())) {
+            } else if let Some(content) = content
+                && let Some(wanted) = content.refuses(value.trim())
+            {
                 complaints.push((Severity::Error, format!("{name}=\"{value}\" is not {wanted}")));
             }
             if known != name {
@@ -55,14 +59,15 @@ impl Metadata {
         complaints
     }
 
+    /// A message for each option that the agent requires, that has no default, and that the device lacks.
     fn missing(&self, device: &Device) -> impl Iterator<Item = String> {
         let needed = self.parameters.iter().filter(|parameter| parameter.required && !parameter.deprecated);
         let needed = needed.filter(|parameter| parameter.default.as_deref().is_none_or(str::is_empty));
         needed.filter_map(|parameter| {
             let name = parameter.name.as_str();
-            let is_it = |(given, value): &(String, String)| !value.is_empty() && self.is_name_of(given, parameter);
-            let known = COMMON.contains(&name) || options::is_action(name) || device.attributes.iter().any(is_it);
-            if known { None } else { Some(format!("{} needs {name}", device.agent)) }
+            let sets_it = |(given, value): &(String, String)| !value.is_empty() && self.is_name_of(given, parameter);
+            let is_set = COMMON.contains(&name) || options::is_action(name) || device.attributes.iter().any(sets_it);
+            if is_set { None } else { Some(format!("{} needs {name}", device.agent)) }
         })
     }
 
@@ -70,7 +75,10 @@ impl Metadata {
         let mut complaints = Vec::new();
         let agent = &device.agent;
         let action = options::action(device);
-        if let Some(action) = action.as_deref().filter(|action| !action.is_empty() && !self.offers(action)) {
+        if let Some(action) = action.as_deref()
+            && !action.is_empty()
+            && !self.offers(action)
+        {
             let what = format!("{agent} does not offer the action {action}, only {}", self.actions.join(", "));
             complaints.push((Severity::Error, what));
         }
@@ -95,7 +103,7 @@ impl Metadata {
     }
 
     /// A hint for a misspelled option: a known one that differs from `name` by one or two letters.
-    fn near(&self, name: &str) -> String {
+    fn spelling_hint(&self, name: &str) -> String {
         let known = self.parameters.iter().map(|parameter| (distance(name, &parameter.name), &parameter.name));
         match known.min() {
             Some((1 | 2, near)) if name.len() > 3 => format!("; it knows {near}"),

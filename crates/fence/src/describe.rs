@@ -1,4 +1,4 @@
-//! Asks an agent for its metadata, and caches the result.
+//! Asks a fence agent for its metadata, the XML that describes its options and actions, and caches the result.
 
 use std::fs::File;
 use std::io::Read;
@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::agent::{Agents, CallError};
+use crate::agent::{Agents, Cached, CallError};
 use crate::metadata::{DocumentError, Metadata};
 
 /// How long an agent may take to print its metadata.
@@ -19,8 +19,10 @@ const MAX_SCRIPT: u64 = 1 << 20;
 pub enum MetadataError {
     #[error(transparent)]
     Call(#[from] CallError),
+    /// The agent has failed. The text says how.
     #[error("{0}")]
     Refused(String),
+    /// The agent of this name was not asked, because that would not be safe.
     #[error("{0} is a script without metadata: any request might make it switch a node off")]
     Silent(String),
     #[error("{agent}: metadata: {source}")]
@@ -55,13 +57,14 @@ impl Agents {
     /// There is no such agent, it fails, or its output is not metadata. Errors are not cached.
     pub fn describe(&self, agent: &str) -> Result<Arc<Metadata>, MetadataError> {
         let path = self.find(agent)?;
-        let changed = path.metadata().and_then(|file| file.modified()).ok();
-        let cached = self.cache().get(&path).filter(|(at, _)| *at == changed).map(|(_, known)| Arc::clone(known));
-        if let Some(metadata) = cached {
-            return Ok(metadata);
+        let modified = path.metadata().and_then(|file| file.modified()).ok();
+        if let Some(cached) = self.cache().get(&path)
+            && cached.modified == modified
+        {
+            return Ok(Arc::clone(&cached.metadata));
         }
         let metadata = Arc::new(self.metadata(agent)?);
-        self.cache().insert(path, (changed, Arc::clone(&metadata)));
+        self.cache().insert(path, Cached { modified, metadata: Arc::clone(&metadata) });
         Ok(metadata)
     }
 }
@@ -74,5 +77,6 @@ fn describes_itself(path: &Path) -> bool {
     // Treat an unreadable file as safe: the attempt to start it then fails with a better message.
     let read = File::open(path).and_then(|file| file.take(MAX_SCRIPT).read_to_end(&mut text));
     let text = String::from_utf8_lossy(&text);
-    read.is_err() || !text.starts_with("#!") || text.contains("metadata") || text.contains("fencing")
+    let is_script = text.starts_with("#!");
+    read.is_err() || !is_script || text.contains("metadata") || text.contains("fencing")
 }

@@ -1,4 +1,5 @@
-//! An agent's metadata: the XML document in which it describes its options and actions.
+//! Parses a fence agent's metadata: the XML document in which the agent describes its options and actions. An agent
+//! prints it for the action `metadata`.
 
 use roxmltree::{Document, Node, ParsingOptions};
 
@@ -77,9 +78,10 @@ impl Metadata {
             let found = root.children().find(|node| node.has_tag_name(list)).ok_or(DocumentError::Missing(list))?;
             Ok::<_, DocumentError>(found.children().filter(move |node| node.has_tag_name(item)))
         };
-        let named = |node: Node<'_, '_>| Some(node.attribute("name").filter(|name| !name.is_empty())?.to_owned());
+        let named = |node: Node<'_, '_>| node.attribute("name").filter(|name| !name.is_empty()).map(str::to_owned);
         let actions = list("actions", "action")?.filter_map(named);
-        let parameters = list("parameters", "parameter")?.filter_map(|node| Some(parameter(named(node)?, node)));
+        let parameters =
+            list("parameters", "parameter")?.filter_map(|node| named(node).map(|name| parameter(name, node)));
         Ok(Self {
             name: named(root).ok_or(DocumentError::Missing("name"))?,
             about: root.attribute("shortdesc").unwrap_or_default().to_owned(),

@@ -1,4 +1,5 @@
-//! Switches a device off, and makes sure that it is off.
+//! Switches a fence device off, and makes sure that it is off. Some agents report success too early, while the node
+//! still runs. After such an agent, the device is asked for its state until it says `off`.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -39,15 +40,19 @@ pub(crate) struct Off {
 }
 
 impl Agents {
-    /// Runs one step of a method. Success means that the device was off, at least for a moment.
+    /// Runs one step of a method. Success means that the device was off, at least for a moment. An error is a text for
+    /// people.
     pub(crate) fn switch_off(&self, node: &str, step: &Step<'_>) -> Result<Off, String> {
         let metadata = self.describe(&step.device.agent).ok();
         let way = Way::of(step.device, step.action.as_deref(), metadata.as_deref());
         let first = Step { device: step.device, action: way.action.clone() };
         match self.step(node, &first, metadata.as_deref()) {
             Ok(what) => {
-                if way.confirm && self.wait_until_off(node, step.device, metadata.as_deref()) == State::On {
-                    return Err(still_on(step.device));
+                if way.confirm {
+                    let state = self.wait_until_off(node, step.device, metadata.as_deref());
+                    if state == State::On {
+                        return Err(still_on(step.device));
+                    }
                 }
                 Ok(Off { what, on_again: way.on_again })
             }
@@ -74,6 +79,7 @@ impl Agents {
         let began = Instant::now();
         let mut last = State::Unknown;
         loop {
+            // For the action `status`, an agent exits with 0 if the device is on, and with 2 if it is off.
             match self.query(node, device, "status", metadata, QUERY_TIMEOUT) {
                 Ok(reply) if reply.code == Some(2) => return State::Off,
                 // Some scripts exit with 0 for every action, so the status proves nothing without the word "on".

@@ -119,12 +119,18 @@ pub fn build(device: &Device, node: &str, action: Option<&str>, metadata: Option
         options.push((known.unwrap_or(name).to_owned(), value.to_owned()));
     }
 
-    options.push(("nodename".into(), given("nodename").map_or(node, |(_, value)| value).into()));
+    let nodename = match given("nodename") {
+        Some((_, value)) => value.as_str(),
+        None => node,
+    };
+    options.push(("nodename".into(), nodename.into()));
     options.push(("agent".into(), device.agent.clone()));
     if let Some(action) = action {
         let action = if metadata.is_none() { old_name(device, action) } else { action };
-        let known = metadata.and_then(|metadata| metadata.name_of("action"));
-        let names = known.map_or(vec!["option", "action"], |known| vec![known]);
+        let names = match metadata.and_then(|metadata| metadata.name_of("action")) {
+            Some(known) => vec![known],
+            None => vec!["option", "action"],
+        };
         options.extend(names.into_iter().map(|name| (name.to_owned(), action.to_owned())));
     }
     options

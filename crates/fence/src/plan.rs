@@ -68,7 +68,8 @@ pub fn plan(method: &Method) -> Result<Plan<'_>, PlanError> {
         }
     }
 
-    if let Some(on) = plan.on.iter().find(|on| !plan.off.iter().any(|off| same_outlet(off.device, on.device))) {
+    let is_switched_off = |device: &Device| plan.off.iter().any(|off| same_outlet(off.device, device));
+    if let Some(on) = plan.on.iter().find(|on| !is_switched_off(on.device)) {
         return Err(PlanError::NeverOff { device: on.device.name.clone() });
     }
     if plan.off.is_empty() { Err(PlanError::Empty) } else { Ok(plan) }

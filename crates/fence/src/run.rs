@@ -1,4 +1,4 @@
-//! Runs a job, from its first agent to its result.
+//! Runs a [`Job`]: fences a node, tests its devices, or unfences it. A fencing tries the node's methods in order.
 //!
 //! An agent has succeeded only if its exit status is 0. After anything else, such as another status, a signal, a
 //! timeout or a missing program, the node's state is unknown, and the next method is tried.

@@ -17,6 +17,7 @@ use crate::{options, plan};
 
 /// The result of reading one device's state.
 enum Status {
+    /// The state, as a word for people.
     Known(&'static str),
     /// The agent has no read-only action, as the text explains. The device may still work.
     NotAsked(String),
@@ -27,6 +28,7 @@ impl Agents {
     pub(crate) fn check_status(&self, node: &str, methods: &[Method]) -> End {
         let mut good = true;
         let mut states = Vec::new();
+        // How many devices were really queried.
         let mut asked = 0;
         for method in methods {
             if let Err(error) = plan::plan(method) {

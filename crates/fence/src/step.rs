@@ -1,4 +1,4 @@
-//! Carries out one step of a plan: calls the agent that switches the step's device.
+//! Carries out one step of a plan (see [`crate::plan`]): calls the fence agent that switches one device off or on.
 
 use std::time::Duration;
 
@@ -22,7 +22,8 @@ impl Agents {
             return Err(by_hand(node, &format!("has to be fenced by hand (device {})", device.name)));
         }
         let failed = |why: String| format!("device {}: {why}", device.name);
-        if let (Some(action), Some(metadata)) = (action, metadata)
+        if let Some(action) = action
+            && let Some(metadata) = metadata
             && metadata.lacks(action)
         {
             return Err(failed(format!("{} does not offer {action}, and would reboot instead", device.agent)));
@@ -58,7 +59,8 @@ pub(crate) fn deadline(device: &Device) -> Duration {
 pub(crate) fn seconds(device: &Device, name: &str) -> Option<Duration> {
     let (_, value) = device.attributes.iter().rfind(|(given, _)| given == name)?;
     let seconds = value.trim().trim_end_matches('s').parse().ok()?;
-    Some(Duration::try_from_secs_f64(seconds).ok()?.min(MAX_DURATION))
+    let time = Duration::try_from_secs_f64(seconds).ok()?;
+    Some(time.min(MAX_DURATION))
 }
 
 #[cfg(test)]

@@ -34,14 +34,16 @@ impl Way {
             Some(action) => action == "reboot",
             None => metadata.is_none_or(Metadata::reboots),
         };
+        // An agent without metadata is taken to offer every action.
         let offers = |action| metadata.is_none_or(|metadata| metadata.offers(action));
         let cycles = reboots && asks_for_cycle(device, metadata);
         let confirm = metadata.is_some_and(|metadata| {
-            !AGENTS_THAT_WAIT.contains(&device.agent.as_str())
-                && metadata.parameter("power_timeout").is_none()
-                && metadata.offers("status")
+            let waits_itself =
+                AGENTS_THAT_WAIT.contains(&device.agent.as_str()) || metadata.parameter("power_timeout").is_some();
+            !waits_itself && metadata.offers("status")
         });
-        if reboots && (cycles || confirm) && offers("off") && offers("on") {
+        let may_return_early = cycles || confirm;
+        if reboots && may_return_early && offers("off") && offers("on") {
             return Self { action: Some("off".into()), confirm, on_again: true, replaces_cycle: cycles };
         }
         // After a reboot the device reports `on`, so there is nothing to confirm.
