@@ -10,16 +10,25 @@ use anyhow::{Context, bail};
 use nines_cli::{Exit, No, log};
 use nines_proto::ctl::{Client, ClientError, ErrorKind, FenceOperation, Request, Value, utc};
 
-use crate::ask::{confirm, course};
-use crate::{Args, fences, stakes};
+use crate::ask::{attempts_so_far, confirm};
+use crate::{Args, fences, warnings};
 
-/// Acknowledges that `nodes` are off. Several nodes mean the lost voters that a host without a majority gives up.
+/// What an administrator has confirmed about one node.
+struct Confirmed {
+    /// The number of the fencing.
+    operation: u64,
+    /// The number of the node's run.
+    incarnation: u64,
+}
+
+/// Acknowledges that `nodes` are off. Several nodes are allowed only on a host without a majority. They are then the
+/// lost voters, without which this host goes on.
 pub fn acknowledge(args: &Args, nodes: &[String]) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.socket.as_deref())?;
     if args.i_am_the_newest {
         let status = client.status()?;
         if !status.quorate {
-            log(format_args!("{}", stakes::going_on_alone(&status, nodes)));
+            log(format_args!("{}", warnings::going_on_alone(&status, nodes)));
         }
     }
     // Nothing is acknowledged before the administrator has confirmed all nodes.
@@ -29,7 +38,7 @@ pub fn acknowledge(args: &Args, nodes: &[String]) -> anyhow::Result<Exit> {
     }
 
     let mut lines = Vec::new();
-    for (node, (operation, incarnation)) in nodes.iter().zip(confirmed) {
+    for (node, Confirmed { operation, incarnation }) in nodes.iter().zip(confirmed) {
         let request = Request::FenceAck { node: node.into(), operation, incarnation, newest: args.i_am_the_newest };
         let answer = match client.call(request, None) {
             // The daemon answers "not quorate" until the last lost voter is acknowledged, so this is no error.
@@ -48,13 +57,13 @@ pub fn acknowledge(args: &Args, nodes: &[String]) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Asks the administrator to confirm. Returns the numbers of the confirmed fencing and of the node's run.
-fn ask_to_confirm(args: &Args, client: &mut Client, node: &str) -> anyhow::Result<(u64, u64)> {
+/// Asks the administrator to confirm that `node` is off.
+fn ask_to_confirm(args: &Args, client: &mut Client, node: &str) -> anyhow::Result<Confirmed> {
     let pending = fences(client)?.pending;
     Ok(match chosen(args, node, &pending)? {
         Some(operation) => {
             confirm(args, node, &statement(operation))?;
-            (operation.operation, operation.incarnation)
+            Confirmed { operation: operation.operation, incarnation: operation.incarnation }
         }
         // No fencing of this node is pending, so the administrator wants this host to go on alone, without a majority.
         // Without `--incarnation`, the last run of the node that this host has seen is used.
@@ -64,7 +73,7 @@ fn ask_to_confirm(args: &Args, client: &mut Client, node: &str) -> anyhow::Resul
             let seen = member.with_context(|| format!("{node} is not one of the cluster's nodes"))?.incarnation;
             let incarnation = args.incarnation.unwrap_or(seen);
             confirm(args, node, &alone(node, incarnation))?;
-            (args.operation.unwrap_or_default(), incarnation)
+            Confirmed { operation: args.operation.unwrap_or_default(), incarnation }
         }
     })
 }
@@ -106,7 +115,7 @@ fn name(operation: &FenceOperation) -> String {
 /// The text that the administrator has to confirm about a pending fencing.
 fn statement(operation: &FenceOperation) -> String {
     let FenceOperation { node, who, why, asked, .. } = operation;
-    let tried = course(operation).map(|state| format!("\n  {state}")).unwrap_or_default();
+    let tried = attempts_so_far(operation).map(|state| format!("\n  {state}")).unwrap_or_default();
     format!(
         "{node}: {}, asked for at {} by {who}: {why}{tried}\n{}",
         name(operation),

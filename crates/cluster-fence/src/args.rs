@@ -93,7 +93,8 @@ impl Args {
         if let Some(node) = node {
             tasks.push(Task::Fence { node: node.clone(), why: self.why.clone().unwrap_or_default() });
         }
-        if self.ack.len() > 1 && (!self.i_am_the_newest || self.operation.or(self.incarnation).is_some()) {
+        let has_numbers = self.operation.is_some() || self.incarnation.is_some();
+        if self.ack.len() > 1 && (!self.i_am_the_newest || has_numbers) {
             anyhow::bail!(
                 "several --ack need --i-am-the-newest, and cannot be combined with --operation or --incarnation"
             );
@@ -103,8 +104,7 @@ impl Args {
         }
         tasks.extend(self.command.clone().map(Task::Other));
         // clap does not check `requires` if the required option would conflict with another one.
-        let names_a_fencing = self.operation.is_some() || self.incarnation.is_some() || self.i_am_the_newest;
-        if names_a_fencing && self.ack.is_empty() {
+        if (has_numbers || self.i_am_the_newest) && self.ack.is_empty() {
             anyhow::bail!("--operation, --incarnation and --i-am-the-newest need --ack");
         }
         anyhow::ensure!(tasks.len() == 1, "name one node, or one of list, history, test and unfence: see --help");

@@ -1,4 +1,5 @@
-//! Fences a node, and asks the administrator to confirm actions that cannot be undone.
+//! `cluster-fence NODE`: asks the cluster to fence a node, and shows the progress. The prompt with which an
+//! administrator confirms a dangerous command is here too.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::sync::mpsc;
@@ -9,7 +10,7 @@ use anyhow::{Context, bail};
 use nines_cli::{Exit, No, log};
 use nines_proto::ctl::{Client, FenceOperation, Request, Value};
 
-use crate::{Args, fences, stakes};
+use crate::{Args, fences, warnings};
 
 /// The interval at which the progress of the fencing is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -18,10 +19,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// attempts go to stderr.
 pub fn fence(args: &Args, node: &str, why: &str) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.socket.as_deref())?;
+    // The first connection waits for the answer. This second one reads the progress meanwhile.
     let mut watcher = Client::connect(args.socket.as_deref())?;
-    let warning = stakes::of_fencing(args.socket.as_deref(), &client.status()?, node);
+    let warning = warnings::of_fencing(args.socket.as_deref(), &client.status()?, node);
     // A script that fences a host must not wait for a person.
-    if warning.is_grave && io::stdin().is_terminal() {
+    if warning.ends_majority && io::stdin().is_terminal() {
         confirm(args, node, &warning.lines.join("\n"))?;
     } else {
         for line in &warning.lines {
@@ -41,8 +43,10 @@ pub fn fence(args: &Args, node: &str, why: &str) -> anyhow::Result<Exit> {
     let until = args.timeout.map(|seconds| Instant::now() + Duration::from_secs(seconds));
     let mut known = String::new();
     loop {
-        let left =
-            until.map_or(POLL_INTERVAL, |until| until.saturating_duration_since(Instant::now()).min(POLL_INTERVAL));
+        let left = match until {
+            Some(until) => until.saturating_duration_since(Instant::now()).min(POLL_INTERVAL),
+            None => POLL_INTERVAL,
+        };
         match answered.recv_timeout(left) {
             Ok(answer) => return fenced(args, node, &answer?),
             Err(mpsc::RecvTimeoutError::Disconnected) => bail!("{node}: the wait for its fencing was interrupted"),
@@ -66,12 +70,12 @@ pub fn fence(args: &Args, node: &str, why: &str) -> anyhow::Result<Exit> {
 }
 
 fn progress(operation: &FenceOperation) -> String {
-    let state = course(operation).map_or_else(|| " is under way".into(), |state| format!(": {state}"));
+    let state = attempts_so_far(operation).map_or_else(|| " is under way".into(), |state| format!(": {state}"));
     format!("fencing {}{state}", operation.short_number())
 }
 
 /// What the cluster has tried so far, or what it waits for. `None` if there is nothing to say.
-pub fn course(operation: &FenceOperation) -> Option<String> {
+pub fn attempts_so_far(operation: &FenceOperation) -> Option<String> {
     match (operation.attempts, operation.state.as_str()) {
         (_, "") => None,
         (0, state) => Some(state.into()),

@@ -6,8 +6,8 @@ mod ack;
 mod args;
 mod ask;
 mod show;
-mod stakes;
 mod trial;
+mod warnings;
 
 pub use args::{Args, Command, Task};
 
@@ -70,6 +70,7 @@ fn list(args: &Args, show: impl Fn(&Fences, bool) -> serde_json::Result<String>)
     Ok(Exit::Ok)
 }
 
+/// `test NODE`: asks the node's fence devices for its state or, with `really`, power-cycles the node.
 fn test(args: &Args, node: &str, really: bool) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.socket.as_deref())?;
     let mut trial = None;
@@ -81,8 +82,8 @@ fn test(args: &Args, node: &str, really: bool) -> anyhow::Result<Exit> {
         );
         let status = client.status()?;
         let mut lines = vec![what];
-        lines.extend(stakes::of_fencing(args.socket.as_deref(), &status, node).lines);
-        lines.extend(stakes::of_first_trial(&status, &fences(&mut client)?, node));
+        lines.extend(warnings::of_fencing(args.socket.as_deref(), &status, node).lines);
+        lines.extend(warnings::of_first_trial(&status, &fences(&mut client)?, node));
         ask::confirm(args, node, &lines.join("\n"))?;
         trial = Trial::prepare(&mut client, node)?;
     }

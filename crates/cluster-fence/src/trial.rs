@@ -1,4 +1,7 @@
 //! `test --really`: watches which machine a fence method really resets, and writes the result into cluster.conf.
+//!
+//! A device that is wired to another machine reports success too. So a method is proven only when the node has fallen
+//! silent and has come back with a new boot id, and no other node has gone down. See `cluster_conf::proof`.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -13,14 +16,17 @@ use nines_proto::ctl::{Client, Member, MemberState, Status};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a host may take to boot, unless `--timeout` says otherwise.
 pub const BOOT_TIMEOUT: Duration = Duration::from_secs(900);
-/// A host without power is missed after one token. This much more allows for a busy observer.
+/// A host without power counts as lost after one token timeout. This much more time allows for a busy observer.
 const SILENCE_MARGIN: Duration = Duration::from_secs(5);
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// One test of one method of a node.
 pub struct Trial {
     node: String,
     method: Method,
+    /// The method has no proof yet, so the test also waits for the node's boot.
     needs_proof: bool,
+    /// The time after which the cluster counts a silent node as lost.
     token: Duration,
     /// The cluster before the power is cut.
     before: Status,
@@ -35,7 +41,8 @@ enum Seen {
 }
 
 impl Trial {
-    /// `None`: there is nothing to watch, and cluster-join says why or only switches the device.
+    /// Records the state before the test. Returns `None` if there is nothing to watch. cluster-join then refuses the
+    /// test with its own reason, or only switches the device.
     pub fn prepare(client: &mut Client, node: &str) -> Result<Option<Self>> {
         let conf = read_conf(client)?;
         let before = client.status()?;
@@ -43,7 +50,7 @@ impl Trial {
         let Some(method) = known.methods_to_test().into_iter().next() else { return Ok(None) };
         let is_daemon_old = before.members.iter().any(|it| it.name == before.node && it.is_before_0_7());
 
-        // It would switch the first method that counts, and another one would get the proof.
+        // An old daemon would switch the first proven or hand-written method, and another one would get the proof.
         if is_daemon_old && known.methods.first() != Some(&method) {
             let why = "this host's cluster-join is older than its packages: reboot it, or type this on another host";
             return Err(No(format!("{node}: {why}")).into());
@@ -70,12 +77,13 @@ impl Trial {
     pub fn watch(&self, client: &mut Client, boot_timeout: Duration) -> Result<Option<String>> {
         let node = &self.node;
         let method = &self.method.name;
-        if !self.wait_until(client, self.token + SILENCE_MARGIN, |seen| seen != Seen::Running)? {
-            let victims = self.bystanders(&client.status()?).map(|names| format!(", and {names} has gone down"));
-            let mut why = format!(
-                "{node} still runs{}: method {method} switches another machine, or none",
-                victims.unwrap_or_default()
-            );
+        let has_gone_down = self.wait_until(client, self.token + SILENCE_MARGIN, |seen| seen != Seen::Running)?;
+        if !has_gone_down {
+            let victims = match self.bystanders(&client.status()?) {
+                Some(names) => format!(", and {names} has gone down"),
+                None => String::new(),
+            };
+            let mut why = format!("{node} still runs{victims}: method {method} switches another machine, or none");
             why += &match self.update(client, with_unproven) {
                 Ok(()) => ", and does not count. Correct its address or plug".to_owned(),
                 Err(error) => format!(". Correct its address or plug at once, because it may still count ({error:#})"),
@@ -87,7 +95,8 @@ impl Trial {
             return Ok(None);
         }
         log(format_args!("{node}: has fallen silent; waiting for its boot: switch it on if it stays off"));
-        if !self.wait_until(client, boot_timeout, |seen| seen == Seen::Rebooted)? {
+        let has_rebooted = self.wait_until(client, boot_timeout, |seen| seen == Seen::Rebooted)?;
+        if !has_rebooted {
             let seconds = boot_timeout.as_secs();
             return Ok(Some(format!(
                 "{node} is not back from a boot after {seconds} s, so method {method} is not proven"
@@ -99,13 +108,16 @@ impl Trial {
         }
         self.update(client, with_proof).with_context(|| format!("{node}: was reset, but the proof is not stored"))?;
         log(format_args!("{node}: method {method} has reset this very machine, and counts"));
-        if let Some(next) = read_conf(client)?.find(node).ok().and_then(|it| it.next_to_prove()) {
+        let conf = read_conf(client)?;
+        if let Ok(known) = conf.find(node)
+            && let Some(next) = known.next_to_prove()
+        {
             log(format_args!("{node}: to prove method {} too, type the same command again", next.name));
         }
         Ok(None)
     }
 
-    /// Whether the node gets into such a state in time.
+    /// Waits until the node's state is one for which `is_wanted` is true. Returns false after the timeout.
     fn wait_until(&self, client: &mut Client, timeout: Duration, is_wanted: fn(Seen) -> bool) -> Result<bool> {
         let start = Instant::now();
         loop {
@@ -134,7 +146,8 @@ impl Trial {
         }
     }
 
-    /// The other nodes that ran before the trial, and have not run on.
+    /// The names of the other nodes that ran before the test, and are silent or have rebooted. `None` if there are
+    /// none.
     fn bystanders(&self, status: &Status) -> Option<String> {
         let others = self.before.members.iter().filter(|it| it.name != self.node && is_heard(it));
         let names: Vec<&str> =
@@ -142,6 +155,7 @@ impl Trial {
         if names.is_empty() { None } else { Some(names.join(" and ")) }
     }
 
+    /// Changes the method in cluster.conf with `edit`, and puts the new version in force.
     fn update(&self, client: &mut Client, edit: fn(&str, &str, &Method) -> Result<String>) -> Result<()> {
         let conf = read_conf(client)?;
         let text = edit(&conf.text, &self.node, &self.method)?;
@@ -152,7 +166,8 @@ impl Trial {
     }
 }
 
-/// The links decide too, because the survivor of a pair cannot record that its peer is lost.
+/// Whether the node runs. Its state alone does not show that, because the survivor of a pair has no majority to record
+/// that its peer is lost. So a link to the node must be up too.
 fn is_heard(member: &Member) -> bool {
     member.state == MemberState::Member && member.links.iter().any(|link| link.up)
 }

@@ -1,4 +1,5 @@
-//! Tells the administrator what a command may cost, from this host's view of the cluster.
+//! Warns the administrator of the consequences of a dangerous command, before it is confirmed: which guests would stop,
+//! and whether the cluster would lose its majority or its newest data.
 
 use std::path::Path;
 use std::sync::mpsc;
@@ -34,10 +35,11 @@ pub fn going_on_alone(status: &Status, lost: &[String]) -> String {
 pub struct Warning {
     pub lines: Vec<String>,
     /// The cluster would have no majority.
-    pub is_grave: bool,
+    pub ends_majority: bool,
 }
 
-/// Fencing never waits for the domains' records: after a second, only the votes in `status` are judged.
+/// Finds out what the fencing of `node` would cost. That needs the cluster's records about its guests. A fencing must
+/// not wait for them, so after a second the warning is made from the votes in `status` alone.
 pub fn of_fencing(socket: Option<&Path>, status: &Status, node: &str) -> Warning {
     let socket = socket.map(Path::to_owned);
     let name = node.to_owned();
@@ -45,24 +47,26 @@ pub fn of_fencing(socket: Option<&Path>, status: &Status, node: &str) -> Warning
     thread::spawn(move || {
         if let Some(situation) = read(socket.as_deref()) {
             // After the timeout nobody waits for the answer.
-            let _ = sender.send(judge(&situation, &name));
+            let _ = sender.send(warning_for(&situation, &name));
         }
     });
     match answer.recv_timeout(Duration::from_secs(1)) {
         Ok(warning) => warning,
-        Err(_) => judge(&Situation::read(status, &[], &[]), node),
+        Err(_) => warning_for(&Situation::read(status, &[], &[]), node),
     }
 }
 
-/// One of two goes on alone only after a fencing, and a device that waits for its trial fences nobody.
+/// The warning for the test of a device in a cluster of two nodes, if `node` has no proven device yet. This host can
+/// then not fence the node, and so cannot go on alone while the node boots.
 pub fn of_first_trial(status: &Status, fences: &Fences, node: &str) -> Option<String> {
-    let has_no_device = fences.nodes.iter().any(|it| it.node == node && it.is_by_hand(is_a_person));
+    let has_no_device = fences.nodes.iter().any(|known| known.node == node && known.is_by_hand(is_a_person));
     if !has_no_device || status.members.len() != 2 {
         return None;
     }
     Some(format!("Until {node} has booted, this host has no majority, and its mirrored guests stand still."))
 }
 
+/// Reads the state of the cluster and its guests. `None` after any error.
 fn read(socket: Option<&Path>) -> Option<Situation> {
     let mut client = Client::connect(socket).ok()?;
     let (status, entries, locks) = records::snapshot(&mut client).ok()?;
@@ -71,12 +75,12 @@ fn read(socket: Option<&Path>) -> Option<Situation> {
     Some(situation)
 }
 
-fn judge(situation: &Situation, node: &str) -> Warning {
-    // What the loss of a host costs has happened already if it is away.
+fn warning_for(situation: &Situation, node: &str) -> Warning {
+    // There is nothing to warn of if the node is away already, or if the cluster will refuse the fencing.
     if !situation.quorate || !situation.is_member(node) || node == situation.node {
         return Warning::default();
     }
     let forecast = situation.forecast_fenced(node);
     let lines = forecast.lines().iter().map(|line| format!("without {node}: {}", clean(line))).collect();
-    Warning { lines, is_grave: forecast.ends_majority }
+    Warning { lines, ends_majority: forecast.ends_majority }
 }
