@@ -158,6 +158,7 @@ pub struct List {
     pub resource: Option<String>,
 }
 
+/// The mode that the options `-m` and `-s` ask for.
 fn chosen(mode: Option<Mode>, shared: bool) -> Mode {
     mode.unwrap_or(if shared { Mode::Pr } else { Mode::Ex })
 }
@@ -181,6 +182,7 @@ impl Convert {
 }
 
 impl Ask {
+    /// How long to wait for the lock, in milliseconds. `None`: for ever.
     pub fn wait_ms(&self) -> Option<u64> {
         if self.nonblock { Some(0) } else { self.wait }
     }

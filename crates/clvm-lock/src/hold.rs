@@ -1,4 +1,5 @@
-//! Locks that stay after the program has ended. They belong to a named session or to the host itself.
+//! The commands `take`, `convert` and `drop`. They handle locks that stay after clvm-lock has ended. Such a lock
+//! belongs to a named session or to the host itself.
 
 use std::io::Write;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Lists the holders of locks and the clients that wait for them, with a line for each.
+//! The command `list`: prints the holders of locks and the clients that wait for them, with a line for each.
 
 use std::io::Write;
 
@@ -64,14 +64,16 @@ pub fn list(args: &List) -> anyhow::Result<Exit> {
 fn lines(lock: &LockState) -> impl Iterator<Item = Line<'_>> {
     let resource = lock.resource.as_str();
     let granted = lock.granted.iter().map(move |holder| Line { resource, state: Queue::Granted, holder });
-    // A waiting owner may already hold the lock and want another mode. Its line then says `converting`. These fields
-    // identify the owner.
-    let owner = |holder: &LockHolder| (holder.node.clone(), holder.sticky, holder.session.clone(), holder.note.clone());
+    // A waiting owner may already hold the lock and want another mode. Its line then says `converting`.
     let waiting = lock.waiting.iter().map(move |holder| {
-        let converts = lock.granted.iter().any(|has| owner(has) == owner(holder));
+        let converts = lock.granted.iter().any(|granted| is_same_owner(granted, holder));
         Line { resource, state: if converts { Queue::Converting } else { Queue::Waiting }, holder }
     });
     granted.chain(waiting)
+}
+
+fn is_same_owner(one: &LockHolder, other: &LockHolder) -> bool {
+    one.node == other.node && one.sticky == other.sticky && one.session == other.session && one.note == other.note
 }
 
 fn owner(holder: &LockHolder) -> String {
