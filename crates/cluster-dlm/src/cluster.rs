@@ -1,4 +1,6 @@
-//! Reads and writes the cluster's keys about lockspaces, through cluster-join.
+//! cluster-dlm's connections to cluster-join. Each host has one key in the cluster's key-value store for each lockspace
+//! that it uses. This module reads these keys and the cluster's members, waits for changes, and writes this host's
+//! keys.
 
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -23,6 +25,7 @@ const REPLY_TIMEOUT: Option<Duration> = Some(Duration::from_secs(10));
 #[derive(Debug)]
 pub struct Watch {
     client: Client,
+    /// The id of the request that waits for a change, if one is pending.
     call: Option<u64>,
 }
 
@@ -42,11 +45,13 @@ impl Watch {
     /// The keys that have changed, or `None` if nothing has happened. If the changes are no longer stored, the list is
     /// empty.
     pub fn take(&mut self) -> anyhow::Result<Option<Vec<String>>> {
-        if !poll_until(&mut [PollFd::new(self.as_fd(), PollFlags::POLLIN)], Some(Instant::now()))? {
+        let is_readable = poll_until(&mut [PollFd::new(self.as_fd(), PollFlags::POLLIN)], Some(Instant::now()))?;
+        if !is_readable {
             return Ok(None);
         }
         // With no call pending, the connection becomes readable only when it closes. `wait_for` reports that.
-        match self.client.wait_for(self.call.take().unwrap_or(0), REPLY_TIMEOUT) {
+        let call = self.call.take().unwrap_or(0);
+        match self.client.wait_for(call, REPLY_TIMEOUT) {
             Ok(Value::Events { events, .. }) => Ok(Some(events.into_iter().map(|event| event.key).collect())),
             Err(error) if !is_refusal(&error, ErrorKind::Gone) => Err(error.into()),
             _ => Ok(Some(Vec::new())),
@@ -106,7 +111,8 @@ impl Link {
         self.watch.take()?;
         // The first read goes through the quorum, so it includes all earlier writes of this host. Later reads are
         // local, and never return older data than the first.
-        match self.client.keys(keys::DLM_SPACES, self.entries.is_some()) {
+        let is_local_read = self.entries.is_some();
+        match self.client.keys(keys::DLM_SPACES, is_local_read) {
             Ok((revision, entries)) => {
                 self.watch.ask(keys::DLM_SPACES, revision)?;
                 self.entries = Some(entries);
@@ -125,7 +131,8 @@ impl Link {
                 MemberState::Lost => Standing::Lost,
                 MemberState::Absent | MemberState::Left | MemberState::Fenced | MemberState::Held => Standing::Out,
             };
-            Some((node_id(member).ok()?, Host { name: member.name.clone(), boot: member.boot.clone(), standing }))
+            let id = node_id(member).ok()?;
+            Some((id, Host { name: member.name.clone(), boot: member.boot.clone(), standing }))
         };
 
         let cluster = Cluster {
@@ -155,6 +162,7 @@ impl Link {
         Ok(())
     }
 
+    /// Releases the lock and deletes the key that [`Self::publish`] has made.
     pub fn withdraw(&mut self, space: &str, node: u32) -> anyhow::Result<()> {
         let key = keys::dlm_space(space, node);
         let unlock = Request::Unlock { resource: key.clone(), sticky: true, session: None, value: None };

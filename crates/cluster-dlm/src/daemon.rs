@@ -58,19 +58,22 @@ pub fn run(args: &Args, presence: &Presence) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The state of the main loop.
 struct Daemon<'a> {
     args: &'a Args,
     presence: &'a Presence,
     events: Events,
     /// The readiness notification. `None` after it was sent, which happens when the kernel knows this host's identity.
     ready: Option<Ready>,
+    /// The connections to cluster-join. `None` until they are opened, and after an error.
     link: Option<Link>,
     decider: Decider,
     overdue: Overdue,
     /// When each new lockspace was first seen, by its `Lockspace::instance`.
     new_since: BTreeMap<u64, Instant>,
-    /// The last logged reason why each lockspace waits, and the last logged error. They prevent repeated messages.
+    /// The last logged reason why each lockspace waits. It prevents repeated messages.
     waits: BTreeMap<String, String>,
+    /// The last logged error, for the same purpose.
     trouble: String,
 }
 
@@ -79,7 +82,7 @@ impl Daemon<'_> {
     fn turn(&mut self) -> anyhow::Result<Duration> {
         let cluster = match self.read_cluster() {
             Ok((me, cluster)) => {
-                self.introduce(&me)?;
+                self.set_identity(&me)?;
                 cluster
             }
             Err(error) => {
@@ -121,9 +124,10 @@ impl Daemon<'_> {
         link.read_state()
     }
 
-    fn introduce(&mut self, me: &Identity) -> anyhow::Result<()> {
+    /// Gives the kernel this host's identity, and announces that the daemon is ready. Only the first call does that.
+    fn set_identity(&mut self, me: &Identity) -> anyhow::Result<()> {
         let Some(ready) = self.ready.take() else { return Ok(()) };
-        kernel::introduce(&me.cluster, me.node, me.address)?;
+        kernel::set_identity(&me.cluster, me.node, me.address)?;
         log(format_args!("running as node {} of cluster {}, at {}", me.node, me.cluster, me.address));
         self.presence.show_ready()?;
         Ok(ready.announce()?)

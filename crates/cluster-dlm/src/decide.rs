@@ -1,11 +1,14 @@
-//! Decides when a lockspace stops, and with which members it starts again.
+//! Decides when a lockspace stops, and with which members it starts again. A lockspace is the set of locks of one
+//! shared file system in the kernel's lock manager (DLM). It must stop and start again whenever its hosts change.
 //!
 //! When a lockspace starts, the kernel drops the locks of each host that is no longer a member, and GFS2 replays that
 //! host's journal. Two rules make this safe:
 //!
-//! 1. The members are the hosts that have a key (see `records::dlm`). A lost host has its key until it is fenced.
-//! 2. All members stop before one starts. A host stops, and then writes a new round with the members into its key. It
-//!    starts when all keys have that round and those members, and only once for each round.
+//! 1. The members are the hosts that have a key for the lockspace in the cluster's key-value store (see
+//!    `records::dlm`). A lost host has its key until it is fenced.
+//! 2. All members stop before one starts. The starts are numbered, and the number is called the round. A host stops,
+//!    and then writes a new round with the members into its key. It starts when all keys have that round and those
+//!    members, and only once for each round.
 //!
 //! Everything is decided from the present state of the kernel and of the keys. So a new run of the daemon needs nothing
 //! from the previous one.
@@ -33,6 +36,7 @@ pub enum Phase {
 /// A lockspace of this host's kernel.
 #[derive(Debug, Clone)]
 pub struct Lockspace {
+    /// The inode number of its directory in sysfs. It tells this lockspace from an earlier one of the same name.
     pub instance: u64,
     pub phase: Phase,
     /// The nodes that the kernel was given as members.
@@ -67,11 +71,14 @@ pub enum Standing {
 /// What this host knows of the cluster. `hosts` must be at least as new as `spaces`.
 #[derive(Debug, Clone)]
 pub struct Cluster {
+    /// This host's node id, boot id and address.
     pub node: u32,
     pub boot: String,
     pub address: IpAddr,
     pub quorate: bool,
+    /// All nodes, by id.
     pub hosts: BTreeMap<u32, Host>,
+    /// The hosts' keys, by lockspace.
     pub spaces: Spaces,
 }
 
@@ -134,40 +141,45 @@ pub enum Action {
 
 /// What this run of the daemon has done with a lockspace.
 #[derive(Debug, Clone, Copy, Default)]
-struct Course {
+struct Progress {
+    /// The lockspace may be running, so it has to be stopped before a change.
     runs: bool,
     /// The last round in which the lockspace may have been started. `None`: a previous run of the daemon may have
     /// started it, and the key has not been read yet.
-    used: Option<u64>,
+    started_round: Option<u64>,
 }
 
 /// The decisions of one run of the daemon.
 #[derive(Debug, Default)]
 pub struct Decider {
     /// The state of each lockspace, by its [`Lockspace::instance`].
-    courses: BTreeMap<u64, Course>,
+    progress_by_instance: BTreeMap<u64, Progress>,
 }
 
 impl Decider {
     /// Returns the actions that are due. `cluster` is `None` if the cluster's state is unknown.
     pub fn step(&mut self, kernel: &Kernel, cluster: Option<&Cluster>) -> Vec<Action> {
+        // Without a majority, the cluster's state may be out of date, and counts as unknown.
         let cluster = cluster.filter(|cluster| cluster.quorate);
-        let mut courses = BTreeMap::new();
+        let mut progress_by_instance = BTreeMap::new();
         let mut actions = Vec::new();
         for (name, lockspace) in &kernel.spaces {
             let is_new = lockspace.phase != Phase::Joined && lockspace.phase != Phase::Ending;
-            let unknown = Course { runs: !is_new, used: if is_new { Some(0) } else { None } };
-            let course = self.courses.get(&lockspace.instance).copied().unwrap_or(unknown);
-            let mut turn = Turn { name, lockspace, course, actions: &mut actions };
+            let unknown = Progress { runs: !is_new, started_round: if is_new { Some(0) } else { None } };
+            let progress = self.progress_by_instance.get(&lockspace.instance).copied().unwrap_or(unknown);
+            let mut turn = Turn { name, lockspace, progress, actions: &mut actions };
             turn.decide(cluster);
-            courses.insert(lockspace.instance, turn.course);
+            progress_by_instance.insert(lockspace.instance, turn.progress);
         }
-        self.courses = courses;
+        self.progress_by_instance = progress_by_instance;
         if let Some(cluster) = cluster {
-            let is_used = |name: &str| kernel.spaces.get(name).is_some_and(|lockspace| is_used(name, lockspace));
-            let own = cluster.spaces.iter().filter(|(_, space)| space.0.contains_key(&cluster.node));
-            let left = own.filter(|(name, _)| !is_used(name));
-            actions.extend(left.map(|(name, _)| Action::Withdraw { space: name.clone() }));
+            for (name, space) in &cluster.spaces {
+                let has_own_key = space.0.contains_key(&cluster.node);
+                let is_in_use = kernel.spaces.get(name).is_some_and(|lockspace| is_used(name, lockspace));
+                if has_own_key && !is_in_use {
+                    actions.push(Action::Withdraw { space: name.clone() });
+                }
+            }
             actions.extend(peers(kernel, cluster));
         }
         actions.sort_by_key(order);
@@ -218,10 +230,11 @@ fn peers(kernel: &Kernel, cluster: &Cluster) -> Vec<Action> {
     actions
 }
 
+/// The decision about one lockspace in one step.
 struct Turn<'a> {
     name: &'a str,
     lockspace: &'a Lockspace,
-    course: Course,
+    progress: Progress,
     actions: &'a mut Vec<Action>,
 }
 
@@ -241,6 +254,7 @@ impl Turn<'_> {
         }
     }
 
+    /// Brings the lockspace in line with the hosts' keys for it, which are in `space`.
     fn follow(&mut self, cluster: &Cluster, space: &Space) {
         let me = Member { node: cluster.node, boot: cluster.boot.clone(), instance: self.lockspace.instance };
         let own = space.0.get(&me.node).filter(|record| record.member == me);
@@ -259,17 +273,17 @@ impl Turn<'_> {
         let newest = space.newest_round();
         let last = own.map_or(0, |own| own.round);
         let is_current = own.is_some_and(|own| own.round == newest && own.members == members);
-        if is_current && self.course.runs && self.course.used.is_some() {
+        if is_current && self.progress.runs && self.progress.started_round.is_some() {
             return;
         }
         self.stop();
-        let used = *self.course.used.get_or_insert(last);
-        if is_current && last > used {
+        let started_round = *self.progress.started_round.get_or_insert(last);
+        if is_current && last > started_round {
             let behind = space.behind(last, &members);
             if !behind.is_empty() {
                 return self.wait(format!("cluster-dlm on {}", cluster.names(behind)));
             }
-            self.course = Course { runs: true, used: Some(last) };
+            self.progress = Progress { runs: true, started_round: Some(last) };
             let nodes = members.iter().map(|member| member.node).collect();
             return self.actions.push(Action::Start { space: self.name.into(), nodes });
         }
@@ -286,8 +300,8 @@ impl Turn<'_> {
     }
 
     fn stop(&mut self) {
-        if self.course.runs {
-            self.course.runs = false;
+        if self.progress.runs {
+            self.progress.runs = false;
             self.actions.push(Action::Stop { space: self.name.into() });
         }
     }

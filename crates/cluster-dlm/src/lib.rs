@@ -4,7 +4,7 @@
 //! decide      lockspaces and keys in, actions out                   (no clock, kernel or cluster)
 //! kernel      the DLM's files in sysfs and configfs, and its events
 //! cluster     reads and writes the keys through cluster-join
-//! overdue     has a lost host fenced that the cluster expects to boot
+//! overdue     triggers the fencing of a member that has shut down while mounted
 //! targets     waits for a dead host's last writes
 //! posix       serves the fcntl(2) locks of GFS2                     (a thread)
 //! daemon      the loop around them

@@ -1,5 +1,8 @@
-//! Triggers the fencing of a member that was shut down with a mounted file system. cluster-join gives that host ten
-//! minutes to boot, unless a client waits for one of its locks. So each member holds a lock for the others to request.
+//! Triggers the fencing of a host that was shut down with a mounted file system.
+//!
+//! That file system stands still on all hosts until the host is fenced. But cluster-join gives a host that was shut
+//! down ten minutes to boot, unless a client waits for one of its locks. So each member of a lockspace holds a cluster
+//! lock, and the others request that lock when the member has been lost for too long.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,27 +22,41 @@ const REQUEST_TIMEOUT_MS: u64 = 10_000;
 
 /// The locks of lost members, each with the time of its next request.
 #[derive(Debug, Default)]
-pub struct Overdue(BTreeMap<String, Instant>);
+pub struct Overdue {
+    request_at: BTreeMap<String, Instant>,
+}
 
 impl Overdue {
+    /// Requests the lock of each lost member of this host's lockspaces, whenever [`SHUTDOWN_TIMEOUT`] has passed.
     pub fn request_fencings(&mut self, cluster: &Cluster, socket: Option<&Path>) {
         let now = Instant::now();
-        let mut due = BTreeMap::new();
-        for (name, space) in cluster.spaces.iter().filter(|(_, space)| space.0.contains_key(&cluster.node)) {
-            for member in space.members().iter().filter(|of| cluster.has(of.node, &of.boot, Standing::Lost)) {
-                let lock = keys::dlm_space(name, member.node);
-                let next = self.0.get(&lock).copied();
-                if next.is_some_and(|next| next <= now) {
-                    log(format_args!(
-                        "{name}: node {} is still lost, and has to be fenced before this lockspace goes on",
-                        member.node
-                    ));
-                    request_lock(lock.clone(), socket);
+        let mut request_at = BTreeMap::new();
+        for (name, space) in &cluster.spaces {
+            let is_used_here = space.0.contains_key(&cluster.node);
+            if !is_used_here {
+                continue;
+            }
+            for member in space.members() {
+                if !cluster.has(member.node, &member.boot, Standing::Lost) {
+                    continue;
                 }
-                due.insert(lock, next.filter(|next| *next > now).unwrap_or(now + SHUTDOWN_TIMEOUT));
+                let lock = keys::dlm_space(name, member.node);
+                let next = match self.request_at.get(&lock).copied() {
+                    Some(at) if at > now => at,
+                    Some(_) => {
+                        log(format_args!(
+                            "{name}: node {} is still lost, and has to be fenced before this lockspace goes on",
+                            member.node
+                        ));
+                        request_lock(lock.clone(), socket);
+                        now + SHUTDOWN_TIMEOUT
+                    }
+                    None => now + SHUTDOWN_TIMEOUT,
+                };
+                request_at.insert(lock, next);
             }
         }
-        self.0 = due;
+        self.request_at = request_at;
     }
 }
 

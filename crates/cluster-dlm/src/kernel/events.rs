@@ -1,4 +1,5 @@
-//! The kernel's events about lockspaces.
+//! Receives the kernel's uevents about lockspaces, from a netlink socket. The DLM sends one when a program wants to
+//! join or leave a lockspace, for example to mount or unmount GFS2.
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 

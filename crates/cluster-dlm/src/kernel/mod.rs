@@ -1,4 +1,5 @@
-//! The kernel's DLM: a directory in sysfs for each lockspace, and its members and their addresses in configfs.
+//! Reads and controls the kernel's lock manager, the DLM. It has a directory in sysfs for each lockspace, and takes the
+//! members and their addresses through configfs.
 
 mod events;
 mod peers;
@@ -18,7 +19,7 @@ use nix::mount::{MsFlags, mount};
 
 use crate::decide::{Kernel, Lockspace, Phase};
 pub(crate) use events::Events;
-pub(crate) use peers::{add_peer, introduce, remove_peer};
+pub(crate) use peers::{add_peer, remove_peer, set_identity};
 
 const CONFIGFS: &str = "/sys/kernel/config";
 const CLUSTER: &str = "/sys/kernel/config/dlm/cluster";
@@ -59,7 +60,8 @@ fn spaces() -> BTreeMap<String, Lockspace> {
     // The files are missing for a moment while the kernel makes or removes a lockspace. An event follows.
     let read = |name: String| {
         let instance = fs::metadata(Path::new(SYSFS).join(&name)).ok()?.ino();
-        let phase = match fs::read_to_string(attribute(&name, "id")).ok()?.trim().parse().ok()? {
+        let id = fs::read_to_string(attribute(&name, "id")).ok()?;
+        let phase = match id.trim().parse().ok()? {
             0 => Phase::New,
             GONE => Phase::Gone,
             _ => Phase::Joined,
@@ -111,10 +113,12 @@ fn answer(space: &str, error: Option<Errno>) -> anyhow::Result<()> {
     set(&attribute(space, "event_done"), error.map_or(0, |error| -(error as i32)).to_string())
 }
 
+/// The path of one of the lockspace's files in sysfs.
 fn attribute(space: &str, name: &str) -> PathBuf {
     [SYSFS, space, name].iter().collect()
 }
 
+/// The lockspace's directory in configfs.
 fn configured(space: &str) -> PathBuf {
     [CLUSTER, "spaces", space].iter().collect()
 }

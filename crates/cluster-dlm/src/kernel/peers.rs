@@ -1,4 +1,7 @@
-//! The addresses of the nodes, in configfs. configfs has no field for a boot id, so those are in `/run/cluster-dlm`.
+//! Tells the kernel's DLM the addresses of the nodes. Each node has a directory under `comms` in configfs.
+//!
+//! The daemon must also know for which boot of a node it has set the address. configfs has no field for a boot id, so
+//! these are in `/run/cluster-dlm`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -34,7 +37,7 @@ pub(super) fn list() -> BTreeMap<u32, String> {
 }
 
 /// Gives the kernel this host's cluster, node id and address, once. From then on the kernel accepts lockspaces.
-pub fn introduce(cluster: &str, node: u32, address: IpAddr) -> anyhow::Result<()> {
+pub fn set_identity(cluster: &str, node: u32, address: IpAddr) -> anyhow::Result<()> {
     if is_local(node) {
         return Ok(());
     }

@@ -37,7 +37,8 @@ pub(super) fn finish_interrupted() -> anyhow::Result<()> {
         answer_waiter()?;
     }
     // A lockspace that is being removed looks joined, but has no recovery thread. It must not be started, so wait.
-    wait_while(|| threads() < in_phase(Phase::Joined).len() && !sleeps_in(WAITS_FOR_PEERS));
+    let is_one_being_removed = || threads() < in_phase(Phase::Joined).len();
+    wait_while(|| is_one_being_removed() && !sleeps_in(WAITS_FOR_PEERS));
     match &lockspaces()[..] {
         [space] if sleeps_in(WAITS_FOR_PEERS) => mark_gone(space),
         _ => Ok(()),
@@ -70,6 +71,7 @@ fn wait_while(condition: impl Fn() -> bool) {
     Polling::new(STEP_TIMEOUT, POLL_INTERVAL).until(|| !condition());
 }
 
+/// The entries of a directory whose names are numbers, such as the processes in /proc.
 fn numbered(directory: &Path) -> Vec<PathBuf> {
     numbers(directory).iter().map(|number| directory.join(number.to_string())).collect()
 }
@@ -78,6 +80,7 @@ fn contains(file: &Path, text: &str) -> bool {
     fs::read_to_string(file).is_ok_and(|content| content.contains(text))
 }
 
+/// Whether any thread of this host sleeps in this function of the kernel.
 fn sleeps_in(function: &str) -> bool {
     let mut tasks = numbered(Path::new("/proc")).into_iter().flat_map(|process| numbered(&process.join("task")));
     tasks.any(|task| contains(&task.join("wchan"), function))

@@ -1,5 +1,6 @@
-//! The key `dlm/files/LOCKSPACE/INODE`, with the POSIX locks of one file on all hosts. It is changed by compare-and-set,
-//! and exists only while the file has locks. So the locks outlast a restart of either daemon.
+//! Keeps the POSIX locks of GFS2 files in the cluster's key-value store. The key `dlm/files/LOCKSPACE/INODE` has the
+//! locked byte ranges of one file on all hosts. It is changed by compare-and-set, and exists only while the file has
+//! locks. So the locks outlast a restart of cluster-dlm or cluster-join.
 
 use std::path::Path;
 
@@ -18,8 +19,10 @@ use crate::cluster::{Identity, is_refusal};
 const MAX_FILES: usize = 2048;
 const MAX_BYTES: usize = 1 << 20;
 
+/// Access to these keys, through a connection to cluster-join.
 pub struct Files {
     client: Client,
+    /// This host's node id.
     node: u32,
 }
 
@@ -28,12 +31,14 @@ impl Files {
         let mut client = Client::connect(socket)?;
         // This read goes through the quorum, so every later read includes all keys that this host has written.
         client.get(DLM_FILES, false)?;
-        Ok(Self { node: Identity::of(&client.status()?)?.node, client })
+        let node = Identity::of(&client.status()?)?.node;
+        Ok(Self { client, node })
     }
 
     /// The revision of the newest change of any key.
     pub fn revision(&mut self) -> anyhow::Result<u64> {
-        Ok(self.client.get(DLM_FILES, true)?.0)
+        let (revision, _) = self.client.get(DLM_FILES, true)?;
+        Ok(revision)
     }
 
     /// Carries out a request and returns its answer, or `None` if it must wait for a lock. A retry is safe.
@@ -42,9 +47,10 @@ impl Files {
         let key = format!("{DLM_FILES}{space}/{}", request.inode);
         let Request { owner, pid, start, end, .. } = request;
         let range = Range { member, owner, pid, exclusive: request.exclusive != 0, start, end };
+        // The loop repeats when another host has changed the key between the read and the write.
         loop {
-            let entry = self.client.get(&key, false)?.1;
-            let before = self.valid(entry.as_slice())?.pop().unwrap_or_default();
+            let (_, entry) = self.client.get(&key, false)?;
+            let before = self.current_locks(entry.as_slice())?.pop().unwrap_or_default();
             let mut ranges = before.clone();
             match (request.operation, before.obstacle(&range)) {
                 (GET, Some(Range { member, pid, exclusive, start, end, .. })) => {
@@ -61,7 +67,8 @@ impl Files {
             if ranges == before {
                 return Ok(Some(request.done()));
             }
-            if ranges.0.len() > before.0.len() && !self.has_room(&ranges)? {
+            let has_more_ranges = ranges.0.len() > before.0.len();
+            if has_more_ranges && !self.has_room(&ranges)? {
                 return Ok(Some(request.failed(Errno::ENOLCK)));
             }
             match self.write(&key, &ranges, entry.map_or(0, |entry| entry.revision)) {
@@ -78,7 +85,7 @@ impl Files {
     /// Deletes the keys that have only locks of former members.
     pub fn sweep(&mut self) -> anyhow::Result<()> {
         let (_, entries) = self.client.keys(DLM_FILES, true)?;
-        for (entry, ranges) in entries.iter().zip(self.valid(&entries)?) {
+        for (entry, ranges) in entries.iter().zip(self.current_locks(&entries)?) {
             if ranges.0.is_empty() {
                 self.write(&entry.key, &ranges, entry.revision)?;
             }
@@ -87,10 +94,12 @@ impl Files {
     }
 
     fn spaces(&mut self) -> anyhow::Result<Spaces> {
-        dlm::read(&self.client.keys(keys::DLM_SPACES, true)?.1).map_err(anyhow::Error::msg)
+        let (_, entries) = self.client.keys(keys::DLM_SPACES, true)?;
+        dlm::read(&entries).map_err(anyhow::Error::msg)
     }
 
-    /// Returns the name of the lockspace with this id, and this host's member entry in it.
+    /// Returns the name of the lockspace with this id, and this host's member entry in it. `None`: this host is no
+    /// member.
     fn member(&mut self, id: u32) -> anyhow::Result<Option<(String, Member)>> {
         let found = self.spaces()?.into_iter().find(|(name, _)| name::id(name) == id);
         let Some((name, mut space)) = found else { return Ok(None) };
@@ -100,7 +109,7 @@ impl Files {
 
     /// Returns the POSIX locks in these keys, without those of former members. The members are read after the keys, so
     /// a lock holder that is not among them has left or was fenced.
-    fn valid(&mut self, entries: &[KeyEntry]) -> anyhow::Result<Vec<Ranges>> {
+    fn current_locks(&mut self, entries: &[KeyEntry]) -> anyhow::Result<Vec<Ranges>> {
         let spaces = self.spaces()?;
         let read = |entry: &KeyEntry| {
             let name = entry.key.strip_prefix(DLM_FILES).and_then(|rest| rest.rsplit_once('/')).map(|(name, _)| name);

@@ -1,4 +1,6 @@
-//! Serves the fcntl(2) locks of GFS2. The kernel passes each call to us through a device, and waits for the answer.
+//! Serves the fcntl(2) locks of GFS2, in a thread. The kernel does not handle these locks itself: it passes each call
+//! to this daemon through a device, and waits for the answer. `files.rs` keeps the locks in the cluster's key-value
+//! store.
 
 mod files;
 mod request;
@@ -37,6 +39,7 @@ pub fn serve(socket: Option<PathBuf>) -> anyhow::Result<()> {
     let run = move || {
         let mut trouble = String::new();
         loop {
+            // `follow` returns only after an error.
             let Err(error) = server.follow(socket.as_deref());
             let text = format!("{error:#}");
             if !server.pending.is_empty() && text != trouble {
@@ -59,9 +62,11 @@ struct Server {
 }
 
 impl Server {
+    /// Connects to cluster-join, and serves requests until an error happens.
     fn follow(&mut self, socket: Option<&Path>) -> anyhow::Result<std::convert::Infallible> {
         let mut files = Files::connect(socket)?;
         let mut watch = Watch::connect(socket)?;
+        // The keys that have changed, as `Watch::take` returns them. An empty list means that any key may have changed.
         let mut changed = Some(Vec::<String>::new());
         loop {
             if let Some(changed) = changed {

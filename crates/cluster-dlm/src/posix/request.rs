@@ -52,11 +52,15 @@ impl Request {
     /// Whether this request cancels the earlier request `waiting`. If a process is killed while it waits, Linux before
     /// 6.6 sends the same request as when the process closes the file.
     pub fn ends(&self, waiting: &Self) -> bool {
-        let owner = |request: &Self| (request.space, request.inode, request.owner);
-        let lock = |request: &Self| (request.pid, request.start, request.end, request.exclusive);
-        if waiting.operation != LOCK || waiting.wait == 0 || owner(self) != owner(waiting) {
+        let is_waiting_for_lock = waiting.operation == LOCK && waiting.wait != 0;
+        let is_same_file = self.space == waiting.space && self.inode == waiting.inode;
+        if !is_waiting_for_lock || !is_same_file || self.owner != waiting.owner {
             return false;
         }
-        if self.operation == CANCEL { lock(self) == lock(waiting) } else { self.is_close() }
+        if self.operation != CANCEL {
+            return self.is_close();
+        }
+        let is_same_range = self.start == waiting.start && self.end == waiting.end;
+        is_same_range && self.pid == waiting.pid && self.exclusive == waiting.exclusive
     }
 }
