@@ -1,4 +1,5 @@
-//! Shows other programs this host's lockspaces and the state of its cluster-dlm, for instance before the host leaves.
+//! Lets other programs see this host's DLM lockspaces, and whether cluster-dlm runs. A lockspace is the set of locks of
+//! one shared file system in the kernel's lock manager. A host must not leave the cluster while it has one.
 #![forbid(unsafe_code)]
 
 pub mod name;

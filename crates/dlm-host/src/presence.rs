@@ -23,6 +23,7 @@ pub enum Stage {
     Ready = 1,
 }
 
+/// A write lock on the byte of this stage.
 fn byte(stage: Stage) -> libc::flock {
     let short = |number| libc::c_short::try_from(number).unwrap_or_default();
     let l_type = short(libc::F_WRLCK);
@@ -44,6 +45,7 @@ pub fn daemon(stage: Stage) -> anyhow::Result<Option<Pid>> {
     Ok(if lock.l_pid > 0 { Some(Pid::from_raw(lock.l_pid)) } else { None })
 }
 
+/// The daemon's open lock file. The locks end when it is dropped, or when the daemon dies.
 #[derive(Debug)]
 pub struct Presence(File);
 
