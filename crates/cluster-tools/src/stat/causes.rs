@@ -9,6 +9,7 @@ use nines_cli::clean;
 use nines_proto::ctl::Note;
 
 use super::check::{Cause, Finding};
+use super::repeats::NoteLines;
 use super::screen::explains_absence;
 
 /// This many findings or guests of one kind are always shown each on its own.
@@ -28,6 +29,13 @@ pub struct Problem {
 impl Problem {
     fn of(finding: &Finding) -> Self {
         Self { cause: finding.cause.clone(), note: finding.note_for_people(), effects: Vec::new() }
+    }
+
+    /// One problem for a whole series. It tells of the `first` finding, and names the subjects of the `others`.
+    fn of_series(first: &Finding, others: &str) -> Self {
+        let note = first.note_for_people();
+        let what = format!("{}. Likewise {others}", note.what);
+        Self { cause: first.cause.clone(), note: Note { what, ..note }, effects: Vec::new() }
     }
 
     /// Gives the problem the command of its cause, unless it has one of its own.
@@ -122,9 +130,7 @@ pub fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>, length: Length
         }
         let others: Vec<_> = series[1..].iter().map(|finding| finding.subject.as_str()).collect();
         let others = listed(&others, if length == Length::Screen { NAMES } else { usize::MAX });
-        let mut line = Problem::of(series[0]);
-        line.note.what += &format!(". Likewise {others}");
-        lines.push(line);
+        lines.push(Problem::of_series(series[0], &others));
     }
     lines
 }
@@ -158,10 +164,12 @@ fn indented<'a>(notes: impl Iterator<Item = (&'a str, &'a Note)>) -> String {
     let mut out = String::new();
     let mut commands = Vec::new();
     for (start, note) in notes {
-        let what = note.command.as_ref().and_then(|command| note.what.strip_suffix(command)).unwrap_or(&note.what);
+        let NoteLines { text, command } = NoteLines::parse(note);
         // Writing to a string does not fail.
-        let _ = writeln!(out, "{start}{}", clean(what.trim_end()));
-        if let Some(command) = note.command.as_ref().filter(|command| !commands.contains(command)) {
+        let _ = writeln!(out, "{start}{}", clean(text));
+        if let Some(command) = command
+            && !commands.contains(&command)
+        {
             let _ = writeln!(out, "{:indent$}# {}", "", clean(command), indent = start.len() + 4);
             commands.push(command);
         }

@@ -14,6 +14,7 @@ mod metrics;
 mod narrow;
 pub(crate) mod page;
 mod picture;
+mod repeats;
 mod screen;
 mod survey;
 mod tables;

@@ -10,9 +10,27 @@ use nines_proto::ctl::{
 };
 
 use super::causes::{self, Problem};
+use super::repeats::QuorumReason;
 
 /// A node that has been away for more seconds is not just rebooting.
 const MAX_REBOOT_SECONDS: u64 = 900;
+
+/// A note, and the advice that goes with it.
+struct Advised<'a> {
+    note: Note,
+    /// The node that the note is about, if it has been away for so long that it may need a replacement.
+    replace: Option<&'a Member>,
+}
+
+impl Advised<'_> {
+    fn into_note(self) -> Note {
+        let Some(Member { name, witness, .. }) = self.replace else { return self.note };
+        let disk = if *witness { "" } else { ":/dev/NEW" };
+        let what = format!("{}; if it is dead for good, give its place to a new machine", self.note.what);
+        let command = format!("cluster-setup replace --write {name} NEW{disk}");
+        Note { what, command: Some(command), ..self.note }
+    }
+}
 
 /// The daemon's notes, and notes about further problems that the status shows.
 pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
@@ -30,12 +48,15 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
             notes.extend(member.links.iter().filter(|link| !link.up).map(|link| link_note(member, link, now)));
         }
     }
+
+    let mut advised: Vec<_> = notes.into_iter().map(|note| Advised { note, replace: None }).collect();
     if status.quorate {
         for member in others() {
-            advise_replacement(&mut notes, member, now);
+            advise_replacement(&mut advised, member, now);
         }
     }
 
+    let mut notes: Vec<_> = advised.into_iter().map(Advised::into_note).collect();
     notes.extend(fences.nodes.iter().filter_map(failed_test_note));
     notes
 }
@@ -98,18 +119,16 @@ fn absence_note(status: &Status, member: &Member) -> Option<Note> {
     Some(Note::new(NoteKind::Lost, what).about(name))
 }
 
-/// Gives the note about a node that has been away for long the command that replaces it.
-fn advise_replacement(notes: &mut [Note], member: &Member, now: u64) {
+/// If the node has been away for long, marks the note about its absence, unless that has a command already.
+fn advise_replacement<'a>(notes: &mut [Advised<'a>], member: &'a Member, now: u64) {
     let is_away = matches!(member.state, MemberState::Lost | MemberState::Fenced);
     let is_long = member.since.is_some_and(|since| now.saturating_sub(since) >= MAX_REBOOT_SECONDS);
     if !is_away || !is_long {
         return;
     }
-    let name = &member.name;
-    if let Some(note) = notes.iter_mut().find(|note| explains_absence(note, name) && note.command.is_none()) {
-        let disk = if member.witness { "" } else { ":/dev/NEW" };
-        note.what += "; if it is dead for good, give its place to a new machine";
-        note.command = Some(format!("cluster-setup replace --write {name} NEW{disk}"));
+    let absence = notes.iter_mut().find(|it| explains_absence(&it.note, &member.name) && it.note.command.is_none());
+    if let Some(absence) = absence {
+        absence.replace = Some(member);
     }
 }
 
@@ -162,16 +181,9 @@ fn write_head(out: &mut String, status: &Status, problems: Problems<'_>) -> std:
     let node = clean(&status.node);
     writeln!(out, "cluster  {cluster} (config {}), seen from {node}", status.config_version)?;
 
-    let mut reason = status.reason.clone();
     let (label, count, without_quorum) = match problems {
         Problems::Pipe(notes) => ("well", notes.len(), "nothing is granted"),
-        Problems::Terminal(problems) => {
-            // The reason may quote a whole note.
-            for problem in problems {
-                reason = reason.map(|reason| reason.replace(&problem.note.what, "see below"));
-            }
-            ("healthy", problems.len(), "without quorum, no guest can start or move")
-        }
+        Problems::Terminal(problems) => ("healthy", problems.len(), "without quorum, no guest can start or move"),
     };
     match (status.quorate, count) {
         (true, 0) if !status.danger.is_empty() => writeln!(out, "{label:9}no: data is in danger")?,
@@ -180,9 +192,18 @@ fn write_head(out: &mut String, status: &Status, problems: Problems<'_>) -> std:
         (true, count) => writeln!(out, "{label:9}no: {count} things to look at")?,
         (false, _) => writeln!(out, "{label:9}no: {without_quorum}")?,
     }
-    match &reason {
+    // A script gets the whole reason.
+    let shown_below: Vec<&Note> = match problems {
+        Problems::Pipe(_) => Vec::new(),
+        Problems::Terminal(problems) => problems.iter().map(|problem| &problem.note).collect(),
+    };
+    match &status.reason {
+        Some(reason) => {
+            let reason = QuorumReason::parse(reason, &shown_below);
+            writeln!(out, "quorate  no: {}", clean(&reason.to_string()))?;
+        }
         None if status.quorate => writeln!(out, "quorate  yes")?,
-        reason => writeln!(out, "quorate  no: {}", clean(reason.as_deref().unwrap_or("no reason given")))?,
+        None => writeln!(out, "quorate  no: no reason given")?,
     }
     writeln!(out, "votes    {} of {}, {} needed", status.votes, status.votes_expected, status.votes_needed)?;
     let leader = status.leader.as_deref().unwrap_or("-");
