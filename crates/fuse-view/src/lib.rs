@@ -98,7 +98,7 @@ pub fn device() -> anyhow::Result<File> {
 /// # Errors
 /// The connection is not mounted.
 pub fn serve(view: impl View, connection: OwnedFd) -> io::Result<()> {
-    let session = Session::from_fd(requests::Server(view), connection, SessionACL::All, fuser::Config::default())?;
+    let session = Session::from_fd(requests::Server { view }, connection, SessionACL::All, fuser::Config::default())?;
     std::thread::spawn(move || session.run());
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Answers the kernel's requests from a [`View`].
+//! The adapter between the crate `fuser` and a [`View`]: it answers each FUSE request of the kernel from the view.
 
 use std::ffi::OsStr;
 use std::time::Duration;
@@ -13,11 +13,13 @@ use crate::{Read, View};
 /// How long the kernel may keep a name or a size. Neither ever changes.
 const CACHE_LIFETIME: Duration = Duration::from_secs(86_400);
 
-pub struct Server<V>(pub V);
+pub struct Server<V> {
+    pub view: V,
+}
 
 impl<V: View> Server<V> {
     fn attributes(&self, inode: u64) -> Option<FileAttr> {
-        let attributes = self.0.attributes(inode)?;
+        let attributes = self.view.attributes(inode)?;
         Some(FileAttr {
             ino: INodeNo(inode),
             size: attributes.size,
@@ -38,14 +40,14 @@ impl<V: View> Server<V> {
     }
 
     fn entry(&self, folder: u64, index: u64) -> Option<(FileAttr, String)> {
-        let (inode, name) = self.0.entry(folder, usize::try_from(index).ok()?)?;
+        let (inode, name) = self.view.entry(folder, usize::try_from(index).ok()?)?;
         Some((self.attributes(inode)?, name))
     }
 }
 
 impl<V: View> Filesystem for Server<V> {
     fn lookup(&self, _: &Request, folder: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let inode = name.to_str().and_then(|name| self.0.find(folder.0, name));
+        let inode = name.to_str().and_then(|name| self.view.find(folder.0, name));
         match inode.and_then(|inode| self.attributes(inode)) {
             Some(attributes) => reply.entry(&CACHE_LIFETIME, &attributes, Generation(0)),
             None => reply.error(Errno::ENOENT),
@@ -86,7 +88,7 @@ impl<V: View> Filesystem for Server<V> {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        self.0.read(inode.0, Read { offset, length, reply });
+        self.view.read(inode.0, Read { offset, length, reply });
     }
 
     fn write(
@@ -101,7 +103,7 @@ impl<V: View> Filesystem for Server<V> {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let written = self.0.write(inode.0, offset, bytes);
+        let written = self.view.write(inode.0, offset, bytes);
         match (written, u32::try_from(bytes.len())) {
             (Ok(()), Ok(length)) => reply.written(length),
             _ => reply.error(Errno::EIO),
