@@ -1,9 +1,11 @@
-//! Carries a guest's memory to another host, for a migration or for a twin.
+//! The connection that carries a guest's memory to another host, for a live migration or for a standby twin. The source
+//! writes to an [`Outlet`], and the destination reads from an [`Inlet`].
 //!
-//! A Noise session copies each byte several times, and its cipher is slower than a fast network. So before any memory,
-//! the source sends the letter `K` and a new random key. From then
-//! on the source writes the records of `cipher`. The last byte of a record says whether the rest is an ordinary
-//! message or a piece of memory from the [`packer`]. The destination's few messages stay in the Noise session.
+//! The connection begins as an authenticated Noise session. But that copies each byte several times, and its cipher is
+//! slower than a fast network. So before any memory, the source sends the letter `K` and a new random key. From then on
+//! it writes records that are encrypted with this key (see `cipher`). The last byte of a record says whether the rest
+//! is an ordinary message or a piece of memory from the [`packer`]. The destination's few messages stay in the Noise
+//! session.
 #![forbid(unsafe_code)]
 
 mod cipher;
@@ -29,11 +31,15 @@ pub const PIECE: usize = 256 << 10;
 /// How many packed pieces may be under way that the destination's xl has not taken yet.
 pub const WINDOW: usize = 16;
 
+/// The first byte of the message that has the key.
 const KEY: u8 = b'K';
+/// The last byte of a record that has a message.
 const ORDINARY: u8 = 0;
+/// The last byte of a record that has a piece of memory.
 const PACKED: u8 = 1;
 
-/// As `Vec::resize`, which needs a millisecond for each piece in an unoptimised build.
+/// Gives `bytes` this length, by cutting it or adding zeros. `Vec::resize` would need a millisecond for each piece in
+/// an unoptimised build.
 pub fn set_length(bytes: &mut Vec<u8>, length: usize) {
     while bytes.len() < length {
         bytes.extend_from_slice(&[0; 4096]);
@@ -46,6 +52,7 @@ pub fn new_buffer() -> Vec<u8> {
     Vec::with_capacity(PIECE + 8192)
 }
 
+/// The error for a message that cannot be decoded.
 pub fn unreadable(why: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why.into())
 }
@@ -63,6 +70,7 @@ impl Outlet {
         Self { session, cipher: None, packer: Packer::default() }
     }
 
+    /// Sends a new key, and switches from the Noise session to the faster records.
     pub fn start_packing(&mut self) -> io::Result<()> {
         let mut key = Key::default();
         getrandom::fill(&mut key).map_err(|error| io::Error::other(error.to_string()))?;
@@ -96,9 +104,10 @@ impl Outlet {
     }
 }
 
+/// What has arrived from the source.
 #[derive(Debug)]
 pub enum Received {
-    /// Memory that has travelled packed.
+    /// A piece of the guest's memory, already unpacked.
     Piece(Vec<u8>),
     Message(Vec<u8>),
 }
@@ -109,11 +118,13 @@ pub struct Inlet {
     session: Receiver,
     cipher: Option<Cipher>,
     packer: Packer,
+    /// Buffers that the caller has given back.
     spare: mpsc::Receiver<Vec<u8>>,
 }
 
 impl Inlet {
-    /// The channel takes the memory of used pieces back. New memory would cost a page fault for each page.
+    /// Also returns a channel, on which the caller gives the buffers of used pieces back. A new buffer would cost a
+    /// page fault for each page.
     pub fn new(session: Receiver) -> (Self, SyncSender<Vec<u8>>) {
         let (used, spare) = mpsc::sync_channel(WINDOW);
         (Self { session, cipher: None, packer: Packer::default(), spare }, used)

@@ -1,4 +1,6 @@
-//! Makes a piece of xl's stream smaller. A piece without zeros that is not compressed is not copied either.
+//! Makes a piece of a guest's memory smaller before it is sent. Blocks of zeros are left out, and the rest is
+//! compressed with LZ4 if the caller allows that. A piece that has no zeros and is not compressed stays in place,
+//! without a copy.
 //!
 //! A packed piece has these parts:
 //!
@@ -17,8 +19,9 @@ use crate::{PIECE, set_length};
 
 /// Smaller than a page, because the pages in xl's stream are not aligned.
 const BLOCK: usize = 1024;
+/// The length of the bitmap that marks the blocks of zeros.
 const MAP_BYTES: usize = PIECE / BLOCK / 8;
-/// After a piece that did not shrink, up to this many pieces are sent without a try.
+/// After a piece that did not shrink, up to this many pieces are sent without trying to compress them.
 const MAX_SKIPS: u32 = 32;
 
 /// Packs or unpacks the pieces of one stream.
@@ -31,6 +34,7 @@ pub struct Packer {
     skips_left: u32,
 }
 
+/// The index and the byte range of each block in a piece of this length.
 fn blocks(length: usize) -> impl DoubleEndedIterator<Item = (usize, Range<usize>)> + Clone {
     (0..length.div_ceil(BLOCK)).map(move |index| (index, index * BLOCK..length.min((index + 1) * BLOCK)))
 }
@@ -59,6 +63,7 @@ impl Packer {
         piece.push(is_compressed.into());
     }
 
+    /// Replaces `bytes` by their compressed form, if that saves more than a sixteenth. Returns whether it did.
     fn compress(&mut self, bytes: &mut Vec<u8>) -> bool {
         if self.skips_left > 0 {
             self.skips_left -= 1;

@@ -1,4 +1,5 @@
-//! Keeps a guest's memory from crowding other traffic out.
+//! Marks the TCP connection that carries a guest's memory as background traffic. Otherwise it could fill a link that it
+//! shares with the disks' traffic and the cluster's heartbeat.
 
 use std::net::TcpStream;
 
