@@ -1,4 +1,6 @@
-//! Asks each file system for the path, and prints the answer. It is an error unless it is the only one, and sure.
+//! Looks the requested path up in each of the guest's file systems, and prints the file or the directory. It is not
+//! known which file system the user means, so the result is an error if several have the file, or if the guest's kernel
+//! might read something else.
 
 use std::io::Write;
 
@@ -39,12 +41,13 @@ impl<'a> Request<'a> {
         if self.path.ends_with(b"/") { Kind::Directory } else { Kind::File }
     }
 
+    /// Whether the file system `place` is to be asked.
     fn concerns(&self, place: &Place) -> bool {
         self.chosen.as_ref().is_none_or(|name| *name == place.name || place.aliases.contains(name))
     }
 
     /// Tells how to ask the file system that the path leads into.
-    fn way_on(&self, Crossing { mount_point, rest }: &Crossing) -> String {
+    fn advice_for_crossing(&self, Crossing { mount_point, rest }: &Crossing) -> String {
         let rest = if self.wanted() == Kind::Directory { rest.join("") } else { rest.clone() };
         let advice =
             format!("the guest mounts another file system on {}: ask for {}", mount_point.display(), rest.display());
@@ -52,7 +55,7 @@ impl<'a> Request<'a> {
     }
 
     /// Tells how to choose among file systems.
-    fn example(&self, name: &str) -> String {
+    fn how_to_choose(&self, name: &str) -> String {
         format!("in front of the path, as in --extract '({name}){}'", self.label())
     }
 }
@@ -60,6 +63,7 @@ impl<'a> Request<'a> {
 /// What the file systems have said. Each has its name with it.
 #[derive(Default)]
 struct Replies<'a> {
+    /// These have the path, and can print it.
     found: Vec<(&'a str, Printer<'a>, Option<Doubt>)>,
     /// These have something else at the path.
     mismatches: Vec<(&'a str, Kind)>,
@@ -104,6 +108,7 @@ fn causes<'a>(places: impl IntoIterator<Item = &'a (&'a str, String)>) -> String
     places.into_iter().map(|(name, cause)| format!("({name}): {cause}")).collect::<Vec<_>>().join("; ")
 }
 
+/// Answers the request from these file systems, and writes the file or the directory's list to `out`.
 pub fn give(request: &Request<'_>, places: &[Place], out: &mut dyn Write) -> anyhow::Result<()> {
     let path = request.label();
     let asked: Vec<&Place> = places.iter().filter(|place| request.concerns(place)).collect();
@@ -117,16 +122,16 @@ pub fn give(request: &Request<'_>, places: &[Place], out: &mut dyn Write) -> any
         replies.add(place, request);
     }
     if let Some((name, crossing)) = replies.hidden.first() {
-        let choice = request.example(name);
+        let choice = request.how_to_choose(name);
         bail!(No(format!(
             "{path}: {}. For what is hidden below that, put ({name}) {choice}",
-            request.way_on(crossing)
+            request.advice_for_crossing(crossing)
         )));
     }
     let Some(&(last, ..)) = replies.found.last() else { bail!(No(why_not_found(request, &replies, &asked))) };
     if request.wanted() == Kind::File && replies.found.len() > 1 {
         let all = names(replies.found.iter().map(|(name, ..)| *name));
-        bail!(No(format!("{path}: is in several file systems: put one of {all} {}", request.example(last))));
+        bail!(No(format!("{path}: is in several file systems: put one of {all} {}", request.how_to_choose(last))));
     }
 
     let mut doubts = Vec::new();
@@ -141,7 +146,7 @@ pub fn give(request: &Request<'_>, places: &[Place], out: &mut dyn Write) -> any
     ensure!(doubts.is_empty(), No(format!("{path}: may be wrong: {}; {ADVICE}", causes(&doubts))));
     if !replies.unsure.is_empty() {
         let others = causes(&replies.unsure);
-        let choice = request.example(last);
+        let choice = request.how_to_choose(last);
         bail!(No(format!("{path}: may be in another file system too: {others}; put the right one {choice}")));
     }
     if !replies.unsearched.is_empty() {
@@ -159,7 +164,9 @@ fn why_not_found(request: &Request<'_>, replies: &Replies<'_>, asked: &[&Place])
         None if replies.unsure.is_empty() && replies.unsearched.is_empty() => {
             let searched = names(asked.iter().map(|place| place.name.as_str()));
             match &replies.crossing {
-                Some(crossing) => format!("{path}: no such file in {searched}; {}", request.way_on(crossing)),
+                Some(crossing) => {
+                    format!("{path}: no such file in {searched}; {}", request.advice_for_crossing(crossing))
+                }
                 None => format!("{path}: no such file in {searched}"),
             }
         }

@@ -1,4 +1,5 @@
-//! A block device as the guest saw it: one of its disks, or parts of other devices.
+//! A block device as the guest saw it: one of its disks, or a device that is made of parts of others, such as a
+//! partition or a logical volume. Reads and writes are mapped to the disks' files here, without the kernel.
 
 use std::fs::File;
 use std::io;
@@ -20,7 +21,7 @@ enum Backing {
     Segments(Vec<Segment>),
 }
 
-/// A run of a device's bytes.
+/// A consecutive part of a device, and where its bytes lie. A linear segment has one stripe.
 pub struct Segment {
     pub length: u64,
     /// The device of each stripe, and the byte at which the stripe begins there.

@@ -1,4 +1,4 @@
-//! Runs the programs that read a guest's bytes.
+//! Runs the programs that read a guest's file systems, such as debugfs and xfs_db, and checks whether they have worked.
 
 use std::io::{self, Read, Write};
 use std::process::{Command, Output, Stdio};

@@ -1,4 +1,5 @@
-//! Shows devices as plain files in a FUSE mount. The name of each file is its inode number.
+//! Shows each [`Device`] as a plain file in a FUSE mount, because tools such as debugfs can only open files. The name
+//! of each file is its inode number.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -17,6 +18,7 @@ pub struct View {
     files: Files,
 }
 
+/// The devices, in the order of their inode numbers. The FUSE thread shares the list.
 #[derive(Clone, Default)]
 struct Files(Arc<Mutex<Vec<Arc<Device>>>>);
 

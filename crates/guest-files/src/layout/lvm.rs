@@ -1,4 +1,5 @@
-//! Maps the linear and striped volumes of the guest's own volume groups.
+//! Finds the guest's own LVM volume groups on its disks, and turns their linear and striped volumes into devices,
+//! without the kernel. Other kinds of volume are reported as unsupported.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -34,6 +35,7 @@ impl PhysicalVolume {
     }
 }
 
+/// The group's metadata in one metadata area. `None`: the area is unused or empty.
 fn read_group(device: &Device, area: &Region) -> anyhow::Result<Option<Vg>> {
     let header = Header::parse(area.offset, &device.read(area.offset, SECTOR)?)?;
     if header.is_ignored() {

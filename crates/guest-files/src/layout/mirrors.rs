@@ -1,4 +1,5 @@
-//! Reads each md mirror from the member that the guest's kernel would trust.
+//! Assembles the guest's md mirrors without the kernel. Each mirror is read from one member: the one that the guest's
+//! kernel would trust.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,12 +8,13 @@ use md_format::superblock::Membership;
 
 use super::{Assembled, Named, SECTOR};
 
+/// A device, and what its md superblock says.
 type Member = (Named, Membership);
 
 pub(super) fn assemble(members: Vec<Member>) -> Vec<Assembled> {
     let mut arrays: BTreeMap<u128, Vec<Member>> = BTreeMap::new();
-    for member in members {
-        arrays.entry(member.1.superblock.array).or_default().push(member);
+    for (named, membership) in members {
+        arrays.entry(membership.superblock.array).or_default().push((named, membership));
     }
     let mut assembled = Vec::new();
     for members in arrays.values() {
@@ -25,7 +27,7 @@ pub(super) fn assemble(members: Vec<Member>) -> Vec<Assembled> {
 }
 
 fn mirror(members: &[Member]) -> Assembled {
-    let first = &members[0].1;
+    let (_, first) = &members[0];
     let name = first.name.clone();
     if first.superblock.level != 1 {
         return Assembled::Unsupported { name, cause: "it is an md array, but no mirror".to_owned() };

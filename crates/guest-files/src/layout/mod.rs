@@ -32,14 +32,16 @@ pub struct Place {
     pub content: Content,
 }
 
+/// What a device holds. The paths are those of the device's file in the [`View`].
 pub enum Content {
     Ext(PathBuf),
     Xfs(PathBuf, Arc<Device>),
     Other(Grub),
-    /// With what it is.
+    /// The device cannot be read here, for this reason.
     Unreadable(String),
 }
 
+/// A device with GRUB's name for it.
 #[derive(Clone)]
 struct Named {
     name: String,
@@ -58,13 +60,16 @@ struct Scan<'a> {
     view: &'a View,
     /// The guest's disks in the view.
     disks: Vec<PathBuf>,
+    /// The devices that are still to be examined.
     waiting: VecDeque<Named>,
+    /// The members of md arrays that are not assembled yet.
     members: Vec<(Named, Membership)>,
     physical_volumes: Vec<lvm::PhysicalVolume>,
     has_unsupported: bool,
     places: Vec<Place>,
 }
 
+/// Finds all file systems on the disks, sorted by name.
 pub fn scan(disks: &[Arc<Device>], view: &View) -> anyhow::Result<Vec<Place>> {
     let named = |(number, device): (usize, &Arc<Device>)| Named::whole(format!("loop{number}"), Arc::clone(device));
     let mut scan = Scan {
@@ -154,11 +159,12 @@ impl Scan<'_> {
                 return Ok(());
             }
         }
+        let has_ext_magic = start.get(1080..1082) == Some(&[0x53, 0xef]);
         if let Some(volume) = lvm::PhysicalVolume::on(&named.device, &start)? {
             self.physical_volumes.push(volume);
         } else if start.starts_with(b"XFSB") {
             self.add(named, Content::Xfs(file, Arc::clone(&named.device)));
-        } else if start.get(1080..1082) == Some(&[0x53, 0xef]) && (partitions.is_empty() || is_ext(&file)?) {
+        } else if has_ext_magic && (partitions.is_empty() || is_ext(&file)?) {
             self.add(named, Content::Ext(file));
         } else if partitions.is_empty()
             && let Some(content) = self.other_content(file)?

@@ -1,4 +1,5 @@
-//! The answers of debugfs(8).
+//! Parses the output of debugfs(8), which reads ext2, ext3 and ext4. Each function returns `None` for text that is
+//! damaged or incomplete.
 
 use super::{Entry, Inode, InodeKind, Kind, whole_lines};
 

@@ -1,4 +1,5 @@
-//! Parses what the tools print. A guest decides the names and the numbers in that text.
+//! Parses the output of the tools that read a guest's disks: debugfs, partx and those for XFS. The guest decides the
+//! names and the numbers in that text, so none of them is trusted.
 //!
 //! `tests/golden/guest-files` has a sample of each.
 

@@ -1,4 +1,4 @@
-//! The list of partx(8).
+//! Parses the output of partx(8), which lists the partitions of a guest's disk.
 
 use super::whole_lines;
 

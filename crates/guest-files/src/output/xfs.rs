@@ -1,4 +1,4 @@
-//! The answers of xfs_db(8) and xfs_logprint(8).
+//! Parses the output of xfs_db(8) and xfs_logprint(8), with which a guest's XFS is read.
 
 use std::collections::HashSet;
 use std::io::{self, BufRead};

@@ -1,4 +1,5 @@
-//! Reads any other file system with grub-fstest(1).
+//! Reads the file systems other than ext and XFS, with grub-fstest(1), which has GRUB's drivers for many of them. GRUB
+//! ignores journals, so most of its answers carry a [`Doubt`].
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};

@@ -1,4 +1,5 @@
-//! Follows a path through a file system's inodes, as Linux does. The tools would not follow every link.
+//! Follows a path through a file system's inodes and symbolic links, as Linux does. The tools for ext and XFS would not
+//! follow every link, so they only supply single inodes and directories, through the trait [`Tree`].
 
 use std::ffi::OsStr;
 use std::io::Write;
@@ -17,6 +18,7 @@ const LONGEST_LINK: u64 = 4096;
 /// Ten thousand mounts.
 const LONGEST_FSTAB: u64 = 1 << 20;
 
+/// Read access to the inodes of one file system.
 pub trait Tree {
     fn root(&self) -> anyhow::Result<Inode>;
 
@@ -97,6 +99,7 @@ struct Trail {
     crossing: Option<Crossing>,
 }
 
+/// The inode at `path`. `None`: there is none. `mounts` are the guest's mount points.
 fn walk(tree: &impl Tree, path: &[u8], mounts: &[PathBuf], trail: &mut Trail) -> anyhow::Result<Option<Inode>> {
     let root = tree.root()?;
     trail.passed.push(root.number);
@@ -150,7 +153,8 @@ fn walk(tree: &impl Tree, path: &[u8], mounts: &[PathBuf], trail: &mut Trail) ->
     Ok(Some(inodes.pop().unwrap_or(root)))
 }
 
-/// The target of a link may lie in another file system.
+/// The result for a name that does not exist. If the name comes from a `link`, that is an error, because the link's
+/// target may lie in another file system.
 fn missing(link: Option<String>) -> anyhow::Result<Option<Inode>> {
     match link {
         Some(target) => bail!("the path leads to {target} by a link, out of this file system or to nothing"),
