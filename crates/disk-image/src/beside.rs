@@ -1,4 +1,6 @@
-//! The other files in the folder of an image.
+//! Looks at the other files in the folder of a disk image that is being imported. It finds the files that the image
+//! names, without letting it reach other files of the host. And it refuses an image if the files beside it show that
+//! its VM has snapshots or still runs, because the image then lacks data.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -15,7 +17,8 @@ use crate::vmdk;
 const ENDINGS: [&str; 13] =
     ["vmdk", "vhd", "vhdx", "vdi", "qcow2", "qcow", "raw", "img", "iso", "gz", "mf", "cert", "nvram"];
 
-/// A file that `image` names. A path or a link could lead to any file of the host, and a name to a secret beside it.
+/// The path of the file `name`, to which `image` refers. It must be a regular file in the same folder: a path or a link
+/// could lead to any file of the host, and a mere name to a secret beside the image.
 pub(crate) fn file(image: &Path, name: &str) -> anyhow::Result<PathBuf> {
     let path = image.with_file_name(name);
     let shown = clean(name);
@@ -69,10 +72,11 @@ fn split_from(name: &str) -> Option<&str> {
     is_number(part.strip_prefix(['s', 'f'])?, 3).then_some(disk)
 }
 
-/// VMware writes to `shop-000001.vmdk` after a snapshot, and Hyper-V to `shop_GUID.avhdx`. VMware counts from 1, so
-/// `shop-261231.vmdk` is somebody's dated copy.
+/// Whether the file name `other` is that of a snapshot of the image `own`. VMware writes to `shop-000001.vmdk` after a
+/// snapshot, and Hyper-V to `shop_GUID.avhdx`. VMware counts from 1, so `shop-261231.vmdk` is somebody's dated copy.
 fn is_snapshot(own: &str, other: &str) -> bool {
-    let Some(((disk, kind), (other, ending))) = own.rsplit_once('.').zip(other.rsplit_once('.')) else { return false };
+    let Some((disk, kind)) = own.rsplit_once('.') else { return false };
+    let Some((other, ending)) = other.rsplit_once('.') else { return false };
     let rest = |disk: &str, dash| other.strip_prefix(disk).and_then(|rest| rest.strip_prefix(dash)).unwrap_or_default();
     match (kind, ending) {
         ("vmdk", "vmdk") => {
@@ -84,8 +88,9 @@ fn is_snapshot(own: &str, other: &str) -> bool {
     }
 }
 
-/// Workstation locks a disk with `shop.vmdk.lck`. ESXi swaps to `shop-1a2b3c4d.vswp`, and both suspend to a `.vmss`. The
-/// machine's second disk is `shop_1.vmdk`, or `shop-0.vmdk`.
+/// Whether the file name `other` shows that the VM of the image `own` runs or is suspended. Workstation locks a disk
+/// with `shop.vmdk.lck`. ESXi swaps to `shop-1a2b3c4d.vswp`, and both suspend to a `.vmss`. The machine's second disk
+/// is `shop_1.vmdk`, or `shop-0.vmdk`.
 fn is_in_use(own: &str, other: &str) -> bool {
     let Some(disk) = own.strip_suffix(".vmdk").map(|disk| disk.trim_end_matches("-flat")) else { return false };
     let is_of = |machine: &str| {
@@ -110,10 +115,13 @@ fn is_overlay(image: &Path, own: &str, other: &str) -> bool {
         Some((disk, number)) if is_number(number, 6) => disk,
         _ => stem,
     };
-    let is_akin =
+    let has_similar_name =
         other.to_lowercase().strip_prefix(disk).is_some_and(|rest| rest.starts_with('.') || rest.starts_with("-00"));
-    let parent = || parent_in(&Span::whole(&path).ok()?.read(0, vmdk::HEAD).ok()?);
-    is_akin
+    let parent = || {
+        let head = Span::whole(&path).ok()?.read(0, vmdk::HEAD).ok()?;
+        parent_in(&head)
+    };
+    has_similar_name
         && path.is_file()
         && parent().is_some_and(|name| name.to_lowercase().rsplit(['/', '\\']).next() == Some(own))
 }

@@ -1,5 +1,6 @@
-//! How the system on a disk can boot. PVH comes first, because it needs no emulated PC. BIOS comes before UEFI, because
-//! Xen does not keep UEFI's variables.
+//! Decides how an imported guest boots: as PVH, with a BIOS or with UEFI. It goes by the disk's first sector and by the
+//! guest's files. PVH is preferred, because it needs no emulated PC. BIOS comes before UEFI, because Xen does not keep
+//! UEFI's variables.
 
 /// Where Debian's GRUB for Xen looks for the guest's menu, in this order.
 const MENUS: [&str; 2] = ["/boot/grub/grub.cfg", "/grub/grub.cfg"];
@@ -11,7 +12,9 @@ const CODE: usize = 440;
 /// Returns `pvh`, `bios` or `uefi`; `None` if nothing on the disk boots. `first` is the disk's first sector, and `find`
 /// returns the start of a file from the first file system that has it.
 pub fn choose(first: &[u8], find: impl Fn(&str) -> Option<String>) -> Option<&'static str> {
-    let config = MENUS.into_iter().find_map(&find).and_then(|menu| find(&kernel_config(&menu)?));
+    let menu = MENUS.into_iter().find_map(&find);
+    let config_path = menu.and_then(|menu| kernel_config(&menu));
+    let config = config_path.and_then(|path| find(&path));
     let has_signature = first.ends_with(&[0x55, 0xaa]);
     let code = if has_signature { first.get(..CODE).unwrap_or_default() } else { &[] };
     if config.is_some_and(|config| runs_as_pvh(&config)) {

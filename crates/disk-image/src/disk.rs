@@ -1,4 +1,5 @@
-//! One disk: checks that its image is whole, and describes it so that qemu-img opens nothing else.
+//! Checks the image of one disk before it is imported: it must be complete, and depend on no other file. The result is
+//! a [`Disk`], with a description for qemu-img that lets it open nothing but this image.
 
 use std::fs::{self, File};
 use std::io::{Seek, SeekFrom};
@@ -18,7 +19,7 @@ use crate::{beside, partitions, qcow2, qemu};
 /// The longest descriptor or OVF. A few licences make an OVF of 200 KB.
 const LONGEST_TEXT: u64 = 4 << 20;
 
-/// A file, or a member of an archive.
+/// A range of bytes in a file: the whole file, or a member of an archive.
 #[derive(Debug, Clone)]
 pub(crate) struct Span {
     pub path: PathBuf,
@@ -33,6 +34,7 @@ impl Span {
         Ok(Self { path: fs::canonicalize(path)?, start: 0, length: File::open(path)?.seek(SeekFrom::End(0))? })
     }
 
+    /// Reads up to `most` bytes at the offset `at` of the range.
     pub fn read(&self, at: u64, most: u64) -> anyhow::Result<Vec<u8>> {
         let mut bytes = vec![0; most.min(self.length.saturating_sub(at)).try_into()?];
         File::open(&self.path)?.read_exact_at(&mut bytes, self.start + at)?;
@@ -72,18 +74,20 @@ impl Span {
     }
 }
 
+/// A checked disk that is ready to be copied.
 #[derive(Debug, Serialize)]
 pub struct Disk {
     /// For messages.
     pub name: String,
+    /// qemu-img's name for the image's format.
     pub format: &'static str,
     pub bytes: u64,
-    /// For qemu-img. `None`: the disk is empty.
+    /// What qemu-img gets in place of a file's name. `None`: the disk is empty.
     pub source: Option<String>,
 }
 
 impl Disk {
-    /// Makes the folder `work`, which is needed until the disk is copied.
+    /// Checks the image. Creates the folder `work`, which is needed until the disk is copied.
     pub(crate) fn open(name: &str, image: &Span, work: &Path) -> anyhow::Result<Self> {
         fs::create_dir(work)?;
         let is_file = image.start == 0;
@@ -137,7 +141,7 @@ fn check_raw(name: &str, image: &Span) -> anyhow::Result<()> {
 
 /// Checks an image that is one file of `length` bytes, and returns the size of its disk.
 fn check(source: &str, format: &str, length: u64, work: &Path) -> anyhow::Result<u64> {
-    let (size, has_parent) = qemu::info(source)?;
+    let qemu::ImageInfo { size, has_parent } = qemu::info(source)?;
     ensure!(!has_parent, Refusal::Snapshot);
     ensure!(size > 0, Refusal::Short);
     // A vhdx grows in whole MiB, and QEMU checks its table when it opens it.

@@ -1,4 +1,5 @@
-//! Disk images and OVAs that people bring along. Their bytes are not trusted, and all is checked before the copy.
+//! Checks the disk images and OVAs that domu-new imports, and finds out what machine they describe. Their bytes are not
+//! trusted, so everything is checked before qemu-img copies them.
 //!
 //! ```text
 //! machine     what is imported: disks, memory, CPUs and NICs

@@ -1,4 +1,5 @@
-//! What is imported: the disks of all images, and the hardware that one of them may describe.
+//! Collects the virtual machine that domu-new imports: the disks of all images on its command line, and the hardware
+//! that an OVA or OVF among them describes.
 
 use std::fs::File;
 use std::path::Path;
@@ -13,13 +14,14 @@ use crate::manifest::Checksum;
 use crate::ovf::{self, Drive, Hardware};
 use crate::{beside, ova};
 
-/// From xvda to xvdz, without that of the seed.
+/// From xvda to xvdz, without one for the disk with cloud-init's seed.
 const MOST_DISKS: usize = 25;
 const LARGEST_DISK: u64 = 1 << 50;
 
 #[derive(Debug, Default, Serialize)]
 pub struct Machine {
     pub disks: Vec<Disk>,
+    /// `None`: no image describes any.
     pub hardware: Option<Hardware>,
 }
 
@@ -30,7 +32,8 @@ impl Machine {
     /// The guest would not get the right data.
     pub fn add(&mut self, path: &Path, work: &Path) -> anyhow::Result<()> {
         let image = Span::whole(path)?;
-        if image.read(0, 262)?.ends_with(b"ustar") {
+        let is_tar = image.read(0, 262)?.ends_with(b"ustar");
+        if is_tar {
             let members = ova::members(File::open(path)?, image.length)?;
             // macOS adds a hidden file for each member.
             let is_ovf = |name: &&String| name.to_lowercase().ends_with(".ovf") && !format!("/{name}").contains("/._");
@@ -46,10 +49,13 @@ impl Machine {
         } else if image.begins_with(&["<?xml", "<!--", "<envelope", "<ovf:"])? {
             self.add_described(&image.path, &image, |name| Span::whole(&beside::file(&image.path, name)?), work)
         } else {
-            self.push(self.open(&path.to_string_lossy(), &image, work)?)
+            let disk = self.open(&path.to_string_lossy(), &image, work)?;
+            self.push(disk)
         }
     }
 
+    /// Adds the hardware and the disks of the OVF `ovf`, whose file is called `name`. `find` opens a file that it
+    /// names.
     fn add_described(
         &mut self,
         name: &Path,

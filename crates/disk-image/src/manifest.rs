@@ -1,5 +1,5 @@
-//! The manifest beside an OVF, with lines such as `SHA256(shop-disk1.vmdk)= 23ef…`. Only its checksums show a damaged
-//! table in a vmdk, whose data would be read as zeros.
+//! Checks imported disks against the manifest beside their OVF. That file has lines such as `SHA256(shop-disk1.vmdk)=
+//! 23ef…`. Only these checksums reveal a damaged table in a vmdk, whose data would be read as zeros.
 
 use anyhow::{bail, ensure};
 use ring::digest::{self, Algorithm};
@@ -16,7 +16,7 @@ pub struct Checksum {
 }
 
 impl Checksum {
-    /// What `manifest` states for `file`.
+    /// The checksum that `manifest` states for `file`. `None`: it has no line for that file.
     ///
     /// # Errors
     /// The file's line is damaged.

@@ -1,4 +1,5 @@
-//! Reads any place of the disk in an image, from qemu-nbd. See the NBD project's `doc/proto.md`.
+//! Reads the disk inside an image at any offset, whatever the image's format is. It starts qemu-nbd for the image, and
+//! is a minimal NBD client. See the NBD project's `doc/proto.md`.
 
 use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
@@ -16,9 +17,11 @@ const CHOICE: &[u8] = b"\0\0\0\x03IHAVEOPT\0\0\0\x01\0\0\0\0";
 /// A request up to its offset.
 const READ: &[u8] = b"\x25\x60\x95\x13\0\0\0\0a handle";
 
+/// A connection to a qemu-nbd of its own.
 pub struct Reader {
     stream: UnixStream,
     server: Child,
+    /// The size of the disk in bytes.
     pub size: u64,
 }
 

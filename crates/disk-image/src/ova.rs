@@ -1,4 +1,5 @@
-//! An OVA is a tar archive with an OVF and its disks. Nothing is unpacked: qemu-img reads each disk at its place.
+//! Lists the files in an OVA, which is a tar archive with an OVF and its disks. Nothing is unpacked: qemu-img reads
+//! each disk at its offset in the archive.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -12,9 +13,9 @@ use crate::format::Refusal;
 const HEADERS: u64 = 1 << 20;
 
 /// Lets the library seek anywhere, but read only so much: it keeps a long name in memory, whatever its length.
-struct Rationed<R>(io::Take<R>);
+struct LimitedReader<R>(io::Take<R>);
 
-impl<R: Read> Read for Rationed<R> {
+impl<R: Read> Read for LimitedReader<R> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         if self.0.limit() == 0 {
             Err(io::Error::other("the archive has over 1 MiB of headers"))
@@ -24,7 +25,7 @@ impl<R: Read> Read for Rationed<R> {
     }
 }
 
-impl<R: Seek> Seek for Rationed<R> {
+impl<R: Seek> Seek for LimitedReader<R> {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
         self.0.get_mut().seek(to)
     }
@@ -36,7 +37,7 @@ impl<R: Seek> Seek for Rationed<R> {
 /// The archive is damaged, or has a name twice.
 pub fn members(archive: impl Read + Seek, length: u64) -> anyhow::Result<BTreeMap<String, (u64, u64)>> {
     let mut members = BTreeMap::new();
-    for entry in tar::Archive::new(Rationed(archive.take(HEADERS))).entries_with_seek()? {
+    for entry in tar::Archive::new(LimitedReader(archive.take(HEADERS))).entries_with_seek()? {
         let entry = entry.context("is damaged or incomplete")?;
         if entry.header().entry_type().is_file() {
             let start = entry.raw_file_position();

@@ -1,5 +1,6 @@
-//! The description of a virtual machine in the Open Virtualization Format (DMTF DSP0243), as VMware, VirtualBox, XenCenter
-//! and oVirt write it. Namespaces are ignored, because they differ between versions.
+//! Parses the description of a virtual machine in the Open Virtualization Format (DMTF DSP0243), as VMware, VirtualBox,
+//! XenCenter and oVirt write it. It yields the memory, CPUs, NICs and disks for the imported guest. XML namespaces are
+//! ignored, because they differ between versions.
 
 use anyhow::{Context, bail, ensure};
 use nines_cli::clean;
@@ -42,6 +43,7 @@ pub struct Nic {
     pub is_unplugged: bool,
 }
 
+/// A hard disk of the machine.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Drive {
     /// The name of its image, and that file's length if it is stated. `None`: the disk is empty.
@@ -50,6 +52,7 @@ pub struct Drive {
     pub capacity: u64,
 }
 
+/// The elements of this name, anywhere below `node`.
 fn all<'a>(node: Node<'a, 'a>, name: &'static str) -> impl Iterator<Item = Node<'a, 'a>> {
     node.descendants().filter(move |node| node.tag_name().name() == name)
 }
@@ -58,11 +61,13 @@ fn attribute<'a>(node: Node<'a, 'a>, name: &str) -> Option<&'a str> {
     node.attributes().find(|attribute| attribute.name() == name).map(|attribute| attribute.value())
 }
 
+/// The text of the child element `name`. It is empty if there is none.
 fn field<'a>(item: Node<'a, 'a>, name: &str) -> &'a str {
     let child = item.children().find(|child| child.tag_name().name().eq_ignore_ascii_case(name));
     child.and_then(|child| child.text()).unwrap_or_default().trim()
 }
 
+/// Text from the description, made safe and short for a message.
 fn shown(text: &str) -> String {
     format!("{:.80}", clean(text))
 }
@@ -139,8 +144,8 @@ fn nic<'a>(item: Node<'a, 'a>, adapter: Option<Node<'a, 'a>>) -> anyhow::Result<
     })
 }
 
-/// After the disk that boots, as a guest counts them: by controller, and then by the place on it. Each kind of controller
-/// has its own addresses, so the kinds keep the order of the list of disks.
+/// Sorts the drives. The one that boots comes first. The others follow as a guest counts them: by controller, and then
+/// by the place on it. Each kind of controller has its own addresses, so the kinds keep the order of the list of disks.
 fn sort<'a>(drives: &mut [Node<'a, 'a>], system: Node<'a, 'a>, items: &[Node<'a, 'a>]) {
     let boots = all(system, "BootOrderSection").find(|it| attribute(*it, "type") == Some("disk"));
     let first = boots.and_then(|it| attribute(it, "instanceId"));
@@ -186,12 +191,13 @@ fn items<'a>(root: Node<'a, 'a>, system: Node<'a, 'a>) -> anyhow::Result<Vec<Nod
     Ok(items)
 }
 
+/// The firmware and the kind of operating system, and the features of the platform that the guest will lack.
 fn platform<'a>(system: Node<'a, 'a>) -> Hardware {
     let says = |element, name, start: &str| {
         all(system, element).filter_map(|it| attribute(it, name)).any(|value| value.to_lowercase().starts_with(start))
     };
     let is_set = |key, value| {
-        all(system, "Config").any(|it| (attribute(it, "key"), attribute(it, "value")) == (Some(key), Some(value)))
+        all(system, "Config").any(|it| attribute(it, "key") == Some(key) && attribute(it, "value") == Some(value))
     };
     // oVirt has 2 for UEFI, and 3 for that with Secure Boot.
     let bios_type = field(system, "BiosType");

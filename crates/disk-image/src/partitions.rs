@@ -1,4 +1,5 @@
-//! A raw image does not state its length, but its partition table does. The layouts are in chapter 5 of UEFI's specification.
+//! Detects a disk image that was cut off. A raw image does not state its length, but its partition table says how long
+//! the disk must be at least. The layouts are in chapter 5 of UEFI's specification.
 
 use anyhow::ensure;
 
@@ -18,6 +19,7 @@ pub fn check(head: &[u8], size: u64) -> anyhow::Result<()> {
     }
     let number = |bytes: &[u8]| bytes.iter().rev().fold(0, |number, byte| number << 8 | u128::from(*byte));
     let header = |at: usize| head.get(at..at + 40).filter(|header| header.starts_with(GPT));
+    // An entry has the partition's type at byte 4, its first sector at 8, and its number of sectors at 12.
     for entry in table.chunks(16).filter(|entry| entry[4] != 0) {
         let sectors = match (entry[4], header(512)) {
             // The place of the second header, which follows all partitions.

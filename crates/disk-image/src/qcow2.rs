@@ -1,5 +1,6 @@
-//! Finds the end of a qcow2's compressed clusters. They have no checksum, so QEMU unpacks one that is cut short into wrong
-//! data, and none of its programs tells where they are. The layout is in QEMU's `docs/interop/qcow2`.
+//! Detects a qcow2 image that was cut off within its compressed clusters. They have no checksum, so QEMU would unpack
+//! such a cluster into wrong data, and none of its programs tells where they end. The layout is in QEMU's
+//! `docs/interop/qcow2`.
 
 use anyhow::ensure;
 
@@ -11,6 +12,7 @@ const COMPRESSED: u64 = 1 << 62;
 /// The incompatible feature which doubles the size of the second tables' entries.
 const EXTENDED: u8 = 16;
 
+/// The big-endian number in the first eight bytes, or in all if there are fewer.
 fn number(bytes: &[u8]) -> u64 {
     bytes.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
 }

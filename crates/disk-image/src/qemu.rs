@@ -1,4 +1,4 @@
-//! Runs the programs that parse an image, with limits.
+//! Runs the programs that parse an untrusted disk image, such as qemu-img, with limits on their memory and time.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -34,15 +34,24 @@ fn run(command: &mut Command, until: Instant) -> anyhow::Result<(Option<i32>, Ru
     Ok((status.code(), running))
 }
 
+/// The standard output of a command that must succeed before `until`.
 pub fn output(command: &mut Command, until: Instant) -> anyhow::Result<String> {
     let (status, ended) = run(command, until)?;
     // qemu-img repeats our description of the source before the cause.
     ensure!(status == Some(0), "{}", clean(ended.last_line().rsplit("}': ").next().unwrap_or_default()));
-    Ok(String::from_utf8_lossy(&ended.into_output().0).into_owned())
+    let (bytes, _is_cut) = ended.into_output();
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// The size of the disk in `source`, and whether it has a parent.
-pub fn info(source: &str) -> anyhow::Result<(u64, bool)> {
+pub struct ImageInfo {
+    /// The size of the disk in bytes.
+    pub size: u64,
+    /// The image has only the changes to another image.
+    pub has_parent: bool,
+}
+
+/// Asks qemu-img about the image `source`.
+pub fn info(source: &str) -> anyhow::Result<ImageInfo> {
     #[derive(Deserialize)]
     #[serde(rename_all = "kebab-case")]
     struct Info {
@@ -52,7 +61,7 @@ pub fn info(source: &str) -> anyhow::Result<(u64, bool)> {
     let text = output(limited("qemu-img info --output=json").arg(source), Instant::now() + READ_TIMEOUT);
     let info: Info = serde_json::from_str(&text.context("is damaged or incomplete")?)
         .context("cannot parse the output of qemu-img info")?;
-    Ok((info.virtual_size, info.backing_filename.is_some()))
+    Ok(ImageInfo { size: info.virtual_size, has_parent: info.backing_filename.is_some() })
 }
 
 /// Checks that the tables of a qcow2 or vmdk point into its file of `length` bytes: qemu-img reads zeros beyond the end.

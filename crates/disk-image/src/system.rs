@@ -1,4 +1,5 @@
-//! What is installed on a disk. GRUB's drivers read its file systems, without privileges.
+//! Finds out how the system on an imported disk boots, and whether it has cloud-init. domu-new configures the guest
+//! accordingly. The disk's file systems are not trusted, so GRUB's drivers read them, without privileges.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -30,14 +31,15 @@ const SWITCHED_OFF: &str = "/etc/cloud/cloud-init.disabled";
 
 #[derive(Debug, Serialize)]
 pub struct System {
-    /// As [`boot::choose`].
+    /// `pvh`, `bios` or `uefi`: see [`boot::choose`].
     pub boot: &'static str,
     /// `None`: no root file system of a Unix was found.
     pub has_cloud_init: Option<bool>,
 }
 
 impl System {
-    /// Works once in a process. `firmware` is what the machine's description says.
+    /// Inspects the disk. This works only once in a process, because it makes a mount that stays. `firmware` is what
+    /// the machine's description says.
     ///
     /// # Errors
     /// Nothing on the disk boots.

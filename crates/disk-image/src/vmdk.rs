@@ -12,6 +12,7 @@ pub const HEAD: u64 = 21 * 512;
 /// VMware splits a disk of 2 TiB into 1,025 files, and larger disks into fewer.
 const MOST_EXTENTS: usize = 4096;
 
+/// One file of a vmdk, which has a consecutive part of the disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Extent {
     pub file: String,
@@ -27,6 +28,7 @@ pub fn is_delta(descriptor: &str) -> bool {
         || value(descriptor, "ddb.uuid.parent").is_some_and(|id| id.contains(|digit| !matches!(digit, '0' | '-')))
 }
 
+/// The value of the line `key = value` in a descriptor.
 #[must_use]
 pub fn value<'a>(descriptor: &'a str, key: &str) -> Option<&'a str> {
     let mut settings = descriptor.split(['\n', '\0']).filter_map(|line| line.split_once('='));
@@ -70,6 +72,7 @@ fn extent(line: &str) -> Option<Extent> {
     Some(Extent { file: file.into(), sectors: number(sectors)?, start })
 }
 
+/// Writes a descriptor of our own for these extents.
 #[must_use]
 pub fn print(extents: &[Extent]) -> String {
     let lines = extents.iter().map(|Extent { file, sectors, start }| match start {
