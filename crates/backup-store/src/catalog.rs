@@ -1,5 +1,6 @@
-//! The backups in a repository. Names and clocks prove nothing, so tags say whose each backup is and in which order
-//! they were made. Those in the format of 0.3.0 have only the cluster's name and a time.
+//! The list of the backups in a restic repository. Domains can be renamed and clocks can be wrong, so each backup has
+//! restic tags with the id of its cluster, the id of its guest, and a serial number that gives the order. This file
+//! reads and writes those tags. Backups in the format of version 0.3.0 have only the cluster's name and a time.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -10,11 +11,12 @@ use serde::Deserialize;
 use crate::contents::is_plain;
 use crate::restic::Restic;
 
+/// The tag that all our backups have.
 const ALL: &str = "domu-backup";
 /// The tag of nightly backups. Those in the format of 0.3.0 have the tag `nightly`.
 pub const SCHEDULED: &str = "scheduled";
 
-/// A snapshot of restic.
+/// One backup, which is a snapshot of restic. The fields are those of `restic snapshots --json`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Stored {
@@ -29,6 +31,7 @@ pub struct Stored {
 }
 
 impl Stored {
+    /// The values of the tags of the form `key=value`.
     pub(crate) fn values<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a str> {
         self.tags.iter().filter_map(move |tag| tag.strip_prefix(key)?.strip_prefix('='))
     }
@@ -40,17 +43,19 @@ impl Stored {
         self.values("name").next().or_else(in_path).filter(|name| is_plain(name))
     }
 
+    /// The id of the cluster that has made the backup. `None`: it is in the format of 0.3.0.
     #[must_use]
     pub fn cluster(&self) -> Option<&str> {
         self.values("cluster").next()
     }
 
-    /// `None`: it is not in the format of [`crate::pieces`].
+    /// The id of the guest. `None`: the backup is not in the format of [`crate::pieces`].
     #[must_use]
     pub fn guest(&self) -> Option<&str> {
         self.values("guest").next()
     }
 
+    /// The backup's place in the order of all backups. It is 0 in the format of 0.3.0.
     #[must_use]
     pub fn serial(&self) -> u32 {
         self.values("serial").find_map(|serial| serial.parse().ok()).unwrap_or(0)
@@ -74,16 +79,21 @@ impl Stored {
         format!("{seconds}{}", fraction.trim_start_matches(|digit: char| digit.is_ascii_digit()))
     }
 
+    /// The backup's time in seconds since 1970, or 0 if that cannot be parsed.
     #[must_use]
     pub fn seconds(&self) -> u64 {
         let Ok(time) = self.time.parse::<jiff::Timestamp>() else { return 0 };
         time.as_second().try_into().unwrap_or(0)
     }
 
-    /// The serial numbers of this guest's earlier backups that may be wrong.
-    fn doubts(&self) -> impl Iterator<Item = RangeInclusive<u32>> {
-        let range = |(first, last): (&str, &str)| Some(first.parse().ok()?..=last.parse().ok()?);
-        self.values("suspect").filter_map(move |text| range(text.split_once('-')?))
+    /// The ranges of serial numbers that this backup marks as suspect: backups of the same guest that may lack writes.
+    fn suspect_ranges(&self) -> impl Iterator<Item = RangeInclusive<u32>> {
+        self.values("suspect").filter_map(|text| {
+            let (first, last) = text.split_once('-')?;
+            let first: u32 = first.parse().ok()?;
+            let last: u32 = last.parse().ok()?;
+            Some(first..=last)
+        })
     }
 }
 
@@ -94,6 +104,7 @@ pub struct Owner {
     pub id: String,
 }
 
+/// All our backups in one repository.
 #[derive(Debug, Default)]
 pub struct Catalog {
     /// The oldest one first.
@@ -128,9 +139,13 @@ impl Catalog {
     /// Keeps the backups of the cluster with this id, and those without an id that have its name.
     pub fn narrow(&mut self, cluster: &str) {
         let name = self.all.iter().rfind(|it| it.cluster() == Some(cluster)).map(|it| it.hostname.clone());
-        self.all.retain(|it| it.cluster().map_or(name.as_ref() == Some(&it.hostname), |own| own == cluster));
+        self.all.retain(|backup| match backup.cluster() {
+            Some(id) => id == cluster,
+            None => name.as_ref() == Some(&backup.hostname),
+        });
     }
 
+    /// The backups of the guest with this id, the oldest one first.
     pub fn of_guest<'a>(&'a self, guest: &'a str) -> impl DoubleEndedIterator<Item = &'a Stored> {
         self.all.iter().filter(move |it| it.guest() == Some(guest))
     }
@@ -164,16 +179,17 @@ impl Catalog {
     /// those cannot be changed in an append-only repository.
     #[must_use]
     pub fn tags(&self, name: &str, guest: &str, doubt: Option<RangeInclusive<u32>>) -> String {
-        let doubts = self.of_guest(guest).flat_map(Stored::doubts).chain(doubt);
+        let suspect_ranges = self.of_guest(guest).flat_map(Stored::suspect_ranges).chain(doubt);
         let serials = || self.of_guest(guest).map(Stored::serial).chain([self.next_serial()]);
-        let open = doubts.filter(|doubt| serials().any(|serial| doubt.contains(&serial)));
+        let open = suspect_ranges.filter(|doubt| serials().any(|serial| doubt.contains(&serial)));
         let open: BTreeSet<_> = open.map(|doubt| format!(",suspect={}-{}", doubt.start(), doubt.end())).collect();
         format!("name={name},guest={guest}{}", String::from_iter(open))
     }
 
+    /// Whether the guest's newest backup marks this one as possibly lacking writes.
     #[must_use]
     pub fn is_suspect(&self, backup: &Stored) -> bool {
         let newest = backup.guest().and_then(|guest| self.of_guest(guest).next_back());
-        newest.is_some_and(|newest| newest.doubts().any(|doubt| doubt.contains(&backup.serial())))
+        newest.is_some_and(|newest| newest.suspect_ranges().any(|doubt| doubt.contains(&backup.serial())))
     }
 }

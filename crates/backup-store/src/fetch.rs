@@ -1,5 +1,6 @@
-//! Fetches chosen pieces of a backup, many at a time, through `restic mount`. `restic dump` fetches one file after the other
-//! and ends at the first damage, and `restic restore` needs room for all of them.
+//! Fetches chosen pieces (1 MiB each) of a backup for a restore, many at a time, through `restic mount`. restic's other
+//! commands do not fit: `restic dump` fetches one file after the other and ends at the first damage, and `restic
+//! restore` needs room for all of them.
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
@@ -24,12 +25,13 @@ const MAX_FAILURES_IN_A_ROW: usize = 64;
 /// Time between two tries to reach a repository that has gone away.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// The pieces of one volume.
+/// An order to fetch pieces of one volume of a backup.
 #[derive(Debug)]
 pub struct Fetch<'a> {
     pub restic: &'a Restic<'a>,
     pub stored: &'a Stored,
     pub index: &'a Index,
+    /// The volume's index in the backup.
     pub volume: usize,
     /// Where to mount. Its name must be unique, and have no blank.
     pub folder: &'a Path,
@@ -41,6 +43,7 @@ pub struct Fetch<'a> {
     pub has_mounted: &'a Cell<bool>,
 }
 
+/// The numbers of the pieces that have not been delivered, by their state.
 #[derive(Default)]
 struct Pieces {
     left: VecDeque<usize>,
@@ -48,8 +51,12 @@ struct Pieces {
     lost: BTreeSet<usize>,
 }
 
-/// The number of a piece, and its error. `None`: it is missing or wrong.
-type Failure = (usize, Option<io::Error>);
+/// A piece that could not be fetched.
+struct Failure {
+    number: usize,
+    /// `None`: no read has failed, but the piece is missing or wrong.
+    error: Option<io::Error>,
+}
 
 impl Fetch<'_> {
     /// Gives `take` the pieces with these rising `numbers`, in about that order. Returns the numbers of those that are lost:
@@ -63,7 +70,7 @@ impl Fetch<'_> {
         while !pieces.left.is_empty() {
             let left = pieces.left.len();
             let is_reachable = match Mount::new(self.restic, self.stored, self.folder) {
-                Ok(mut mount) => self.fetch_and_judge(&mut mount, &mut pieces, take)?,
+                Ok(mut mount) => self.fetch_and_sort_failures(&mut mount, &mut pieces, take)?,
                 Err(error) if !self.has_mounted.get() => return Err(NoMount::explain(error)),
                 Err(_) => false,
             };
@@ -76,8 +83,14 @@ impl Fetch<'_> {
         Ok(pieces.lost)
     }
 
-    /// Returns whether the repository could still be read in the end. A failure proves nothing otherwise.
-    fn fetch_and_judge(&self, mount: &mut Mount<'_>, pieces: &mut Pieces, take: Take<'_>) -> anyhow::Result<bool> {
+    /// Fetches with one run of restic, and decides for each failed piece whether it is tried again or is lost. Returns
+    /// whether the repository could still be read in the end. If not, the failures say nothing about their pieces.
+    fn fetch_and_sort_failures(
+        &self,
+        mount: &mut Mount<'_>,
+        pieces: &mut Pieces,
+        take: Take<'_>,
+    ) -> anyhow::Result<bool> {
         self.has_mounted.set(true);
         let failures = self.fetch_some(mount, pieces, take)?;
         let is_reachable = failures.is_empty() || self.is_reachable(mount)?;
@@ -85,7 +98,7 @@ impl Fetch<'_> {
             self.restic.skips_cache.set(true);
         }
 
-        for (number, error) in failures {
+        for Failure { number, error } in failures {
             // Only a failure while the repository is reachable counts, and only the second one is final.
             let is_first_failure = is_reachable && !pieces.failed_once.contains(&number);
             if is_first_failure {
@@ -99,7 +112,7 @@ impl Fetch<'_> {
                 pieces.lost.insert(number);
                 continue;
             }
-            let name = &self.index.contents.volumes[self.volume].copies[0];
+            let name = self.index.contents.volumes[self.volume].source_volume();
             match error {
                 None => return Err(self.index.wrong_piece(self.volume, number)),
                 Some(error) => return Err(error).context(format!("restic cannot read MiB {number} of {name}")),
@@ -108,7 +121,8 @@ impl Fetch<'_> {
         Ok(is_reachable)
     }
 
-    /// This restic has not read the file `contents` yet. If that is damaged, a new restic tries to open the repository.
+    /// Whether the repository answers. The test reads the file `contents`, which this run of restic has not cached yet.
+    /// If that file is damaged, a new restic tries to open the repository instead.
     fn is_reachable(&self, mount: &mut Mount<'_>) -> anyhow::Result<bool> {
         if self.has_gap {
             return Ok(!mount.job.has_lost_ssh() && self.restic.run(&["cat", "--no-lock", "config"]).is_ok());
@@ -124,7 +138,7 @@ impl Fetch<'_> {
         let mut failures = Vec::new();
         let mut in_a_row = 0;
         loop {
-            // The patience grows with the damage, so that a lost terabyte takes only a few starts.
+            // The limit grows with the damage, so that a lost terabyte takes only a few starts of restic.
             let tolerates_failures = self.salvages && in_a_row < MAX_FAILURES_IN_A_ROW + pieces.failed_once.len();
             let goes_on = failures.is_empty() || tolerates_failures;
             while goes_on && folders.len() <= MAX_FOLDERS && !buffers.is_empty() {
@@ -148,7 +162,7 @@ impl Fetch<'_> {
                 take(offset_of(number), &piece)?;
                 in_a_row = 0;
             } else {
-                failures.push((number, is_right.err()));
+                failures.push(Failure { number, error: is_right.err() });
                 in_a_row += 1;
             }
             buffers.push(piece);

@@ -1,4 +1,5 @@
-//! Retention. restic applies a policy on paper, and only the snapshots that pass our own checks are then removed.
+//! Decides which old backups are removed, by the setting KEEP. restic applies that policy in a dry run, and only the
+//! snapshots that also pass the checks in this file count as expired.
 
 use anyhow::{Context, ensure};
 use serde::Deserialize;
@@ -6,11 +7,13 @@ use serde::Deserialize;
 use crate::catalog::{Catalog, SCHEDULED, Stored};
 use crate::restic::Restic;
 
+/// The policy if the settings file exists, and does not set KEEP.
 pub const DEFAULT: &str = "--keep-daily 7 --keep-weekly 4 --keep-monthly 6";
 
-/// The value of KEEP. The default value removes nothing.
+/// The parsed value of KEEP. `Keep::default()` removes nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Keep {
+    /// Options of `restic forget`.
     policy: Vec<String>,
     /// Options of `restic prune`.
     pub pruning: Vec<String>,
@@ -52,7 +55,8 @@ impl Keep {
                 keep.policy.push(format!("--option={value}"));
                 keep.pruning.push(format!("--option={value}"));
             } else {
-                // Each guest is judged by itself in any case. With another grouping, one guest's backups would replace another's.
+                // The policy always applies to each guest.
+                // With another grouping, one guest's backups would replace another's.
                 let is_grouping = ["-g", "--group-by"].contains(&option) && !value.starts_with('-');
                 ensure!(is_grouping, "{word} is not one of restic's --keep-... options");
             }
@@ -61,6 +65,7 @@ impl Keep {
         Ok(keep)
     }
 
+    /// Whether all backups are kept.
     #[must_use]
     pub fn is_all(&self) -> bool {
         self.policy.is_empty()
@@ -74,8 +79,9 @@ impl Keep {
     }
 
     /// The nightly backups of the cluster with this id that the policy gives up. Each guest and each host has a path of
-    /// its own, and so is judged by itself. Its last nightly backup stays whatever the clock has said: a backup expires only
-    /// if a later nightly backup exists. A suspect one replaces only others that are suspect.
+    /// its own, so the policy applies to each separately. A backup expires only if a later nightly backup of the same
+    /// path exists, so the last one stays whatever the clock has said. A suspect backup replaces only others that are
+    /// suspect.
     ///
     /// # Errors
     /// restic refuses the policy.
@@ -106,7 +112,11 @@ impl Keep {
 
 /// Splits `--keep-daily=7`, `-d=7` or `-d7`. `None`: the value is the next word.
 fn split_option(word: &str) -> Option<(&str, &str)> {
-    let assigned = word.split_once('=').filter(|(option, _)| option.starts_with("--") || option.len() == 2);
-    let joined = word.split_at_checked(2).filter(|(option, value)| *option != "--" && !value.is_empty());
-    assigned.or(joined)
+    if let Some((option, value)) = word.split_once('=')
+        && (option.starts_with("--") || option.len() == 2)
+    {
+        return Some((option, value));
+    }
+    let (option, value) = word.split_at_checked(2)?;
+    if option == "--" || value.is_empty() { None } else { Some((option, value)) }
 }

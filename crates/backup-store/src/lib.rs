@@ -1,4 +1,5 @@
-//! How the backup of a domain is stored. domu-backup(8) describes the formats. Nothing here knows Xen or a cluster.
+//! Stores the backups of domains and reads them back, for domu-backup and domu-restore. domu-backup(8) describes the
+//! two formats. Nothing here knows Xen or a cluster.
 //!
 //! ```text
 //! contents  the table of contents, with which both formats begin

@@ -1,4 +1,5 @@
-//! One backup's files, as `restic mount` shows them.
+//! Runs `restic mount`, which shows the files of a backup in a folder through FUSE. A restore reads single pieces from
+//! there.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -34,11 +35,12 @@ pub struct NoMount;
 impl NoMount {
     /// Marks the error of that mount, unless restic has not come as far as mounting.
     pub(crate) fn explain(error: anyhow::Error) -> anyhow::Error {
-        if error.downcast_ref().is_some_and(|failed: &Failed| failed.is_away) { error } else { error.context(Self) }
+        if error.downcast_ref().is_some_and(|failed: &Failed| failed.cannot_open) { error } else { error.context(Self) }
     }
 }
 
-/// A read there waits for restic, and notices no signal. So only other threads read. Dropping the value ends their reads.
+/// A running `restic mount`. A read in it waits for restic, and notices no signal. So only other threads read there.
+/// Dropping the value ends their reads.
 pub(crate) struct Mount<'a> {
     pub job: Job<'a>,
     folder: &'a Path,
@@ -47,7 +49,8 @@ pub(crate) struct Mount<'a> {
 }
 
 impl<'a> Mount<'a> {
-    /// The name of `folder` must be unique, and have no blank.
+    /// Mounts the repository at `folder`, for the backup `stored`. The name of `folder` must be unique, and have no
+    /// blank.
     pub fn new(restic: &'a Restic<'a>, stored: &Stored, folder: &'a Path) -> anyhow::Result<Self> {
         let started = Self::start(restic, stored, folder);
         let has_option_twice =
@@ -87,7 +90,7 @@ impl<'a> Mount<'a> {
         }
     }
 
-    /// Runs `read` with the backup's folder.
+    /// Runs `read` in a thread, with the backup's folder as its argument, and waits for the result.
     pub fn ask<T: Send + 'static>(&mut self, read: impl FnOnce(&Path) -> T + Send + 'static) -> anyhow::Result<T> {
         let top = self.top.clone();
         let (tell, result) = mpsc::channel();
@@ -121,7 +124,7 @@ impl Drop for Mount<'_> {
     }
 }
 
-/// A guest's data must not push the host's own out of the page cache.
+/// Opens a file without the page cache, so that a guest's data does not push the host's own out of it.
 pub(crate) fn open(path: &Path) -> io::Result<File> {
     File::options().read(true).custom_flags(OFlag::O_DIRECT.bits()).open(path)
 }

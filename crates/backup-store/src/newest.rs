@@ -1,5 +1,6 @@
-//! Which backup a name means. The serial numbers decide, but two histories can meet in one repository, and a snapshot can
-//! rot or vanish. So the clock and the cluster's record are asked too.
+//! Finds the newest backup of a domain's name, for a restore. The serial numbers decide. But they can mislead: two
+//! repositories may have been merged, and a snapshot can be damaged or missing. So the backups' times and the cluster's
+//! record are checked too, and each contradiction is an [`Objection`].
 
 use std::collections::BTreeSet;
 
@@ -37,6 +38,7 @@ impl std::fmt::Display for Objection<'_> {
     }
 }
 
+/// Whether the backup's time is more than a day ahead, so that its clock must have been wrong.
 fn is_of_the_future(backup: &Stored) -> bool {
     backup.seconds() > now() + 86_400
 }
@@ -71,16 +73,18 @@ impl Catalog {
     /// What speaks against `last` as the newest backup of `wanted`. `began` is the time in its table of contents, which the
     /// cluster's `record` has too. An empty record objects to nothing.
     #[must_use]
-    pub fn objections(&self, wanted: &str, (last, began): (&Stored, u64), record: &Backup) -> Vec<Objection<'_>> {
+    pub fn objections(&self, wanted: &str, last: &Stored, began: u64, record: &Backup) -> Vec<Objection<'_>> {
         let is_meant = |name: Option<&str>, guest: Option<&str>| {
             name == Some(wanted) || (guest.is_some() && guest == last.guest())
         };
         // Backups in the format of 0.3.0 have no cluster's id, and the serial number 0.
+        let is_of_same_cluster = |backup: &Stored| match backup.cluster() {
+            Some(id) => Some(id) == last.cluster(),
+            None => backup.hostname == last.hostname,
+        };
         let is_rival = |it: &&Stored| {
-            it.cluster().map_or(it.hostname == last.hostname, |own| Some(own) == last.cluster())
-                && is_meant(it.name(), it.guest())
-                && it.serial() <= last.serial()
-                && it.seconds() > last.seconds()
+            let is_later_only_by_clock = it.serial() <= last.serial() && it.seconds() > last.seconds();
+            is_of_same_cluster(it) && is_meant(it.name(), it.guest()) && is_later_only_by_clock
         };
         let (future, later): (Vec<_>, Vec<_>) =
             self.all.iter().filter(is_rival).partition(|it| is_of_the_future(it) && !is_of_the_future(last));
@@ -94,13 +98,13 @@ impl Catalog {
 
         // Without the record, a host's backup tells which one was the last. Otherwise one rotten snapshot would stop the
         // restores of all guests.
-        let is_vouched = record.time.is_none() && last.id.get(..8).is_some_and(|id| self.witnessed(id).is_some());
+        let is_named_as_last = record.time.is_none() && last.id.get(..8).is_some_and(|id| self.witnessed(id).is_some());
         // The record lacks a backup that ended without a majority, so it decides only about unknown snapshots.
         let mut unreadable = Vec::new();
         for id in &self.unreadable {
             let may_be_later = match self.witnessed(id) {
                 Some((serial, guest, name)) => serial >= last.serial() && is_meant(Some(name), Some(guest)),
-                None if is_vouched => {
+                None if is_named_as_last => {
                     log(format_args!(
                         "restic cannot read the snapshot {id}; it is ignored, because a backup of a host names {} as the newest",
                         last.label()
@@ -119,19 +123,24 @@ impl Catalog {
         later.into_iter().chain(recorded).chain(unreadable).collect()
     }
 
-    /// The option of `restic backup` with which another snapshot tells whose this guest's last one is. If that rots and the
-    /// cluster is lost too, only this guest is in doubt.
+    /// An option for `restic backup`, which tags a host's backup with the id, the serial number and the name of this
+    /// guest's last backup. If that one becomes unreadable and the cluster's record is lost too, the tag still tells
+    /// whose it was. So only this guest is in doubt. `None`: the guest has no backup.
     #[must_use]
     pub fn witness(&self, guest: &str) -> Option<String> {
         let last = self.of_guest(guest).next_back()?;
-        Some(format!("--tag=last={:.8}:{}:{guest}:{}", last.id, last.serial(), last.name()?))
+        let name = last.name()?;
+        Some(format!("--tag=last={:.8}:{}:{guest}:{name}", last.id, last.serial()))
     }
 
-    /// The serial number, the guest and the name of the snapshot with this short id.
+    /// What a tag from [`Self::witness`] says about the snapshot with this short id: its serial number, guest and name.
     fn witnessed(&self, id: &str) -> Option<(u32, &str, &str)> {
         self.all.iter().flat_map(|it| it.values("last")).find_map(|value| {
             let mut fields = value.strip_prefix(id)?.strip_prefix(':')?.split(':');
-            Some((fields.next()?.parse().ok()?, fields.next()?, fields.next()?))
+            let serial: u32 = fields.next()?.parse().ok()?;
+            let guest = fields.next()?;
+            let name = fields.next()?;
+            Some((serial, guest, name))
         })
     }
 }

@@ -1,5 +1,8 @@
-//! The format `domu-backup 2`: the file `contents`, and each MiB of a volume as `volumeN/FOLDER/NUMBER.HASH`. restic does
-//! not read a file that its previous snapshot has under the same name, and here the same name means the same bytes.
+//! The format `domu-backup 2`, in which backups are stored in restic. It has the file `contents`, and a file
+//! `volumeN/FOLDER/NUMBER.HASH` for each MiB of a volume, called a piece.
+//!
+//! This makes backups incremental: restic does not read a file that its previous snapshot has under the same name, and
+//! here the same name means the same bytes.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -10,7 +13,9 @@ use crate::contents::Contents;
 use crate::{PIECE, Take, fill, not_whole, number_at, spans};
 
 pub(crate) const VERSION: u8 = 2;
+/// The name of the file that has the [`Index`].
 pub const INDEX: &str = "contents";
+/// How many pieces one folder has.
 pub const PER_FOLDER: usize = 256;
 
 /// The first bytes of a piece's BLAKE3.
@@ -39,6 +44,7 @@ pub fn matches(piece: &[u8], wanted: &Hash) -> bool {
     wanted[..16] == [0; 16] || hash(piece) == *wanted
 }
 
+/// The name of the folder of the volume with this index.
 #[must_use]
 pub fn volume_name(volume: usize) -> String {
     format!("volume{volume}")
@@ -106,7 +112,10 @@ impl Index {
     }
 
     pub(crate) fn wrong_piece(&self, volume: usize, number: usize) -> anyhow::Error {
-        not_whole(format_args!("MiB {number} of {} is missing or damaged", self.contents.volumes[volume].copies[0]))
+        not_whole(format_args!(
+            "MiB {number} of {} is missing or damaged",
+            self.contents.volumes[volume].source_volume()
+        ))
     }
 
     /// Reads a volume from the tar archive of its folder. `take` gets only pieces that are right.
@@ -123,7 +132,7 @@ impl Index {
         for ((offset, length), wanted) in spans(saved.bytes).zip(&self.hashes[volume]) {
             let wrong = || self.wrong_piece(volume, number_at(offset));
             let mut file = files.next().ok_or_else(wrong)??;
-            fill(&mut file, &mut piece[..length], &saved.copies[0])?;
+            fill(&mut file, &mut piece[..length], saved.source_volume())?;
             ensure!(matches(&piece[..length], wanted), wrong());
             take(offset, &piece[..length])?;
         }

@@ -32,6 +32,7 @@ pub fn read(folder: &Path, bytes: u64, range: Range<u64>) -> anyhow::Result<Vec<
     Ok(pieces.split_off(usize::try_from(range.start - offset_of(first))?))
 }
 
+/// Reads the piece with this number. `None`: its length or its hash is wrong.
 fn checked_piece(volume: &Path, number: usize, length: usize) -> io::Result<Option<Vec<u8>>> {
     let path = find(&volume.join(folder_name(number / PER_FOLDER)), number)?;
     let mut piece = Vec::with_capacity(PIECE);

@@ -1,5 +1,7 @@
-//! What is left of a backup whose file `contents` is damaged. Backups share the parts of that file that have not changed, as
-//! they share pieces. But the pieces can be had without it: their folders tell the sizes, and restic checks their bytes.
+//! For `domu-restore --salvage`: rebuilds the index of a backup whose file `contents` is damaged, as far as possible.
+//!
+//! One damaged blob can hit several backups, because they share the unchanged parts of that file. But the pieces can be
+//! restored without it: their folders tell the volumes' sizes, and restic checks their bytes.
 
 use std::fs;
 use std::io::{self, BufReader};
@@ -24,13 +26,14 @@ const HASHES: usize = 1 << 15;
 /// The part of the file `contents` that is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Gap {
-    /// Some of them are [`UNKNOWN`].
+    /// Some hashes are lost, and are [`UNKNOWN`] in the index.
     Hashes,
-    /// All hashes, the domain file and the names of the volumes. Those are `unknown/volumeN`.
+    /// All hashes, the domain file and the names of the volumes are lost. The volumes are called `unknown/volumeN`.
     Table,
 }
 
-/// `folder` is where to mount. `None`: the file could be read whole this time.
+/// Returns the index, and which part of it is lost. That is `None` if the file could be read whole this time. `folder`
+/// is where to mount.
 ///
 /// # Errors
 /// [`NoMount`], the connection breaks, or the backup's folders are damaged too.
@@ -74,9 +77,11 @@ fn first_parts(restic: &Restic<'_>, stored: &Stored) -> anyhow::Result<Contents>
     let ids = file.and_then(|file| file["content"].as_array()).into_iter().flatten().filter_map(Value::as_str);
     // A blob has at least 512 KiB, so two have any table.
     let bytes = ids.take(2).map_while(|id| blob(id).ok()).collect::<Vec<_>>().concat();
-    Ok(Contents::read(&mut &bytes[..], VERSION)?.0)
+    let (contents, _length) = Contents::read(&mut &bytes[..], VERSION)?;
+    Ok(contents)
 }
 
+/// Reads the index of the backup in the folder `top`, if at least its table of contents is intact.
 fn with_table(top: &Path) -> anyhow::Result<(Index, Option<Gap>)> {
     let file = open(&top.join(INDEX))?;
     let (contents, start) = Contents::read(&mut BufReader::new(&file), VERSION)?;
@@ -102,6 +107,7 @@ fn read_hashes(hashes: &mut [Vec<Hash>], read: impl Fn(&mut [u8], u64) -> io::Re
     gap
 }
 
+/// Makes an index from the backup's folders alone.
 fn without_table(top: &Path, stored: &Stored) -> io::Result<Index> {
     let name = stored.name().unwrap_or_default().into();
     let mut index =
@@ -123,7 +129,8 @@ fn without_table(top: &Path, stored: &Stored) -> io::Result<Index> {
 /// The last entry of a folder, and how many others it has.
 fn last_entry(folder: &Path) -> io::Result<(PathBuf, usize)> {
     let paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-    Ok((paths.iter().max().ok_or(io::ErrorKind::NotFound)?.clone(), paths.len() - 1))
+    let last = paths.iter().max().ok_or(io::ErrorKind::NotFound)?;
+    Ok((last.clone(), paths.len() - 1))
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Runs restic 0.14 or later. Its secrets reach it only in its environment.
+//! Runs restic 0.14 or later as a child process, logs its messages, and ends it if it makes no progress or the work is
+//! called off. Secrets reach restic only in its environment, never on its command line.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -35,6 +36,7 @@ const MEMORY_LIMIT: &str = "600MiB";
 const MISSING_FILE_ADVICE: &str =
     "the repository lacks a file: if that is gone for good, stop this, and first run: restic rebuild-index";
 
+/// How to run restic for one repository.
 pub struct Restic<'a> {
     pub environment: BTreeMap<OsString, OsString>,
     /// Reads only what a new machine would have. restic's cache hides damage in the repository's folders and indexes.
@@ -42,6 +44,7 @@ pub struct Restic<'a> {
     pub skips_cache: Cell<bool>,
     /// `restic` is a script that chooses the number of connections itself.
     pub(crate) has_own_connections: Cell<bool>,
+    /// How long restic may make no progress: the setting STALL.
     stall: Duration,
     watch: Watch<'a>,
 }
@@ -100,7 +103,7 @@ impl<'a> Restic<'a> {
             Ok(value) => return Ok(value),
             Err(error) => error,
         };
-        let has_opened = Failed::of(&error).is_some_and(|failed| !failed.is_away && !failed.has_wrong_password);
+        let has_opened = Failed::of(&error).is_some_and(|failed| !failed.cannot_open && !failed.has_wrong_password);
         if !has_opened || (self.watch)().is_err() || self.skips_cache.get() {
             return Err(error);
         }
@@ -218,7 +221,7 @@ impl Job<'_> {
         self.has_lost_ssh.load(Relaxed)
     }
 
-    /// Whether it has ended well. Does not wait.
+    /// Whether restic has ended successfully. Does not wait.
     ///
     /// # Errors
     /// [`Failed`], or it makes no progress, or the watch has ended the work.
@@ -228,13 +231,15 @@ impl Job<'_> {
             return Ok(false);
         };
         let failed = self.causes.recv_timeout(EXIT_TIMEOUT).unwrap_or_default();
-        if status.success() && !failed.is_blind {
+        if status.success() && !failed.cannot_list {
             self.unreadable.extend(failed.unreadable);
             return Ok(true);
         }
         bail!(Failed { verb: self.verb.clone(), is_partial: status.code() == Some(3), ..failed })
     }
 
+    /// Waits until restic has ended.
+    ///
     /// # Errors
     /// As [`Self::is_done`].
     pub fn finish(&mut self) -> anyhow::Result<()> {
@@ -252,7 +257,7 @@ impl Job<'_> {
         Ok(output)
     }
 
-    /// After this it does nothing any more, even if it still waits for a file.
+    /// Ends restic. After this it does nothing any more, even if it still waits for a file.
     pub fn stop(&mut self) {
         if !matches!(self.group.leader.try_wait(), Ok(None)) {
             return;
@@ -334,10 +339,15 @@ impl Drop for Job<'_> {
 fn traffic(process: &str) -> Option<u64> {
     let counters = std::fs::read_to_string(format!("/proc/{process}/io")).ok()?;
     let children = std::fs::read_to_string(format!("/proc/{process}/task/{process}/children")).unwrap_or_default();
-    let own = counters.lines().filter_map(|line| line.split_once("char: ")?.1.parse::<u64>().ok());
+    let own = counters.lines().filter_map(|line| {
+        let (_, count) = line.split_once("char: ")?;
+        count.parse::<u64>().ok()
+    });
     Some(own.chain(children.split_whitespace().filter_map(traffic)).sum())
 }
 
+/// Waits up to `limit` until `file` is readable, and returns whether it is.
+///
 /// # Errors
 /// As poll(2).
 pub fn is_readable(file: &impl AsFd, limit: Duration) -> io::Result<bool> {

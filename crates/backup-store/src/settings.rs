@@ -1,4 +1,6 @@
-//! The file /etc/default/domu-backup. It is in the shell's syntax, so a shell reads it.
+//! Reads the settings of backups from /etc/default/domu-backup and from the environment. The file is in the shell's
+//! syntax, so a shell runs it, and its variables are taken. They name restic's repository and password, and have our
+//! own rules, such as when to back up and what to keep.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -26,11 +28,12 @@ const SHELL_TIMEOUT: Duration = Duration::from_secs(120);
 
 type Variables = BTreeMap<OsString, OsString>;
 
+/// The variables of the file and of the environment.
 #[derive(Default)]
 pub struct Settings {
     variables: Variables,
-    /// Why the default of KEEP may not be what the administrator wants.
-    doubt: Option<String>,
+    /// A variable in the file whose name looks like a misspelt KEEP. The default of KEEP is not applied then.
+    misspelt_keep: Option<String>,
     has_file: bool,
 }
 
@@ -62,7 +65,7 @@ impl Settings {
         let mut set = evaluate(&text, domain).context(FILE)?;
         let mut assigned =
             set.keys().filter_map(|name| name.to_str()).filter(|name| text.contains(&format!("{name}=")));
-        settings.doubt = assigned.find(|name| *name != "KEEP" && resembles_keep(name)).map(String::from);
+        settings.misspelt_keep = assigned.find(|name| *name != "KEEP" && resembles_keep(name)).map(String::from);
         if settings.has_repository() {
             // The environment may be this very file, exported without a domain.
             let common = evaluate(&text, "").context(FILE)?;
@@ -73,10 +76,11 @@ impl Settings {
         Ok(Self { has_file: true, ..settings })
     }
 
-    /// `None`: it is unset or empty.
+    /// The value of a variable. `None`: it is unset or empty.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<String> {
-        Some(self.variables.get(OsStr::new(name))?.to_string_lossy().into_owned()).filter(|value| !value.is_empty())
+        let value = self.variables.get(OsStr::new(name))?.to_string_lossy();
+        if value.is_empty() { None } else { Some(value.into_owned()) }
     }
 
     #[must_use]
@@ -102,7 +106,10 @@ impl Settings {
         }
         // restic splits the command at blanks, and has no way to escape a quote.
         let folder = std::env::current_dir().ok().and_then(|it| it.into_os_string().into_string().ok());
-        if let Some((command, folder)) = self.get(COMMAND).zip(folder.filter(|it| !it.contains(['"', '\'', '\\']))) {
+        if let Some(command) = self.get(COMMAND)
+            && let Some(folder) = folder
+            && !folder.contains(['"', '\'', '\\'])
+        {
             variables.insert(COMMAND.into(), format!(r#"env -C "{folder}" {command}"#).into());
         }
         Ok(variables)
@@ -115,10 +122,12 @@ impl Settings {
         self.get(list).unwrap_or_default().split_whitespace().any(matches)
     }
 
+    /// The retention policy.
+    ///
     /// # Errors
-    /// The setting is odd. Nothing may be removed then.
+    /// The setting is invalid or seems misspelt. Nothing may be removed then.
     pub fn keep(&self) -> anyhow::Result<Keep> {
-        match (self.variables.get(OsStr::new("KEEP")).map(|value| value.to_string_lossy()), &self.doubt) {
+        match (self.variables.get(OsStr::new("KEEP")).map(|value| value.to_string_lossy()), &self.misspelt_keep) {
             (Some(text), _) => Keep::parse(&text).with_context(|| format!("KEEP='{}'", clean(&text))),
             (None, Some(name)) => Err(anyhow!("{FILE}: sets {name}, but not KEEP: is that a typo?")),
             (None, None) => Keep::parse(if self.has_file { keep::DEFAULT } else { "all" }),
@@ -151,6 +160,8 @@ impl Settings {
         Ok(last_time(&Zoned::now(), until)? <= self.night()?)
     }
 
+    /// The size in the variable `name`, in MiB. `None`: it is not set.
+    ///
     /// # Errors
     /// The variable is no size.
     pub fn mebibytes(&self, name: &str) -> anyhow::Result<Option<u64>> {
@@ -167,7 +178,8 @@ impl Settings {
     }
 }
 
-/// The text goes through a pipe, because every user can read command lines.
+/// Runs the file's `text` in a shell with `$DOMAIN` set, and returns the shell's variables. The text goes through a
+/// pipe, because every user can read command lines.
 fn evaluate(text: &str, domain: &str) -> anyhow::Result<Variables> {
     let script = format!("set -aeu; {{ :; {text}\n\n}} >&2 </dev/null; exec /bin/cat /proc/self/environ\n");
     let mut command = Command::new("/bin/sh");

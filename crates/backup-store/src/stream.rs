@@ -1,4 +1,5 @@
-//! The format `domu-backup 1`: the table of contents, and then each volume's bytes and a line with their checksum.
+//! The format `domu-backup 1`, for backups in a file or a pipe: the table of contents, and then each volume's bytes and
+//! a line with their checksum.
 
 use std::io::Read;
 
@@ -12,7 +13,7 @@ pub const VERSION: u8 = 1;
 /// The length of the line after each volume.
 pub const TRAILER: usize = 11;
 
-/// `read` gets the index of a volume, an offset and a length.
+/// Passes a whole backup to `write`. `read` supplies the data: it gets the index of a volume, an offset and a length.
 ///
 /// # Errors
 /// Those of `read` and `write`.
@@ -39,7 +40,7 @@ pub fn write(
 /// # Errors
 /// [`nines_cli::No`] says what is damaged.
 pub fn read_volume(input: &mut dyn Read, saved: &Saved, take: Take<'_>) -> anyhow::Result<()> {
-    let name = &saved.copies[0];
+    let name = saved.source_volume();
     let mut sum = Cksum::default();
     let mut piece = vec![0; PIECE];
     for (offset, length) in spans(saved.bytes) {

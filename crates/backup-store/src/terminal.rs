@@ -1,5 +1,8 @@
-//! Gets the terminal back from restic. It lends the terminal to its ssh or rclone, which may ask questions, and then takes it
-//! for its own process group (restic, `StartForeground`). That is not ours, so Ctrl-C and a pager would be cut off for good.
+//! Gives the terminal back to this program after restic has taken it.
+//!
+//! restic makes its ssh or rclone the terminal's foreground process group, because they may ask questions. Afterwards
+//! it puts its own group in the foreground (`StartForeground` in restic). That is not this program's group, so Ctrl-C
+//! and a pager would stop working.
 
 use std::fs::File;
 

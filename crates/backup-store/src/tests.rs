@@ -123,7 +123,7 @@ fn the_last_backup_depends_on_no_clock_and_on_no_other_cluster() {
 fn the_clock_objects_to_a_last_backup_that_is_not_the_latest() {
     let later = |backups: &[_]| {
         let catalog = catalog(backups);
-        match catalog.objections("web", (catalog.find("web", Some("a")).unwrap(), 0), &Backup::default())[..] {
+        match catalog.objections("web", catalog.find("web", Some("a")).unwrap(), 0, &Backup::default())[..] {
             [Objection::Later(it)] => Some(it.label()),
             ref others => others.first().map(ToString::to_string),
         }
@@ -149,7 +149,7 @@ fn the_record_objects_only_if_it_knows_of_a_later_backup_in_restic() {
     let catalog = catalog(&[(2020, "guest=g,serial=5")]);
     let objections = |time, nightly, restic: Option<u64>| {
         let restic = restic.map(|time| LastBackup { time, serial: 6 });
-        catalog.objections("web", (&catalog.all[0], 100), &Backup { time, nightly, restic, ..Backup::default() })
+        catalog.objections("web", &catalog.all[0], 100, &Backup { time, nightly, restic, ..Backup::default() })
     };
     assert_eq!(objections(Some(300), Some(100), Some(200)), [Objection::Recorded(200)]);
     assert_eq!(objections(Some(200), Some(200), None), [Objection::Recorded(200)]);
@@ -164,7 +164,7 @@ fn an_unreadable_snapshot_objects_unless_it_is_known_to_be_no_later_backup() {
     let objects = |witness: &str, time| {
         let mut catalog = catalog(&[(2020, "guest=g,serial=5"), (2020, &format!("name=host,serial=9,{witness}"))]);
         catalog.unreadable.push("0badf11e".into());
-        !catalog.objections("web", (&catalog.all[0], 100), &Backup { time, ..Backup::default() }).is_empty()
+        !catalog.objections("web", &catalog.all[0], 100, &Backup { time, ..Backup::default() }).is_empty()
     };
     assert!(objects("", None) && objects("", Some(200)) && !objects("", Some(100)));
     assert!(objects("last=0badf11e:6:g:shop", None) && objects("last=0badf11e:6:h:web", None));

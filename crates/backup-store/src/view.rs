@@ -1,5 +1,6 @@
-//! A read-only file system with the files of [`crate::pieces`]. Its thread answers for names and folders, and passes
-//! each read of a piece on to the caller.
+//! Shows a backup's volumes to restic as the files of [`crate::pieces`], in a read-only FUSE file system. So restic can
+//! back them up without a copy on disk. The file system's thread answers for names and folders, and passes each read of
+//! a piece on to the caller.
 //!
 //! restic saves a snapshot even if it could not read some files. So a read that fails is not answered while restic lives.
 
@@ -17,10 +18,12 @@ use nix::mount::{MntFlags, MsFlags, umount2};
 use crate::pieces::{INDEX, Index, PER_FOLDER, file_name, folder_name, volume_name};
 use crate::{length_at, offset_of};
 
-/// restic waits for a part of this piece. It gets an error when the value is dropped.
+/// A read of restic that waits for its data. restic gets an error when the value is dropped.
 #[derive(Debug)]
 pub struct Wanted {
+    /// The volume's index in the backup.
     pub volume: usize,
+    /// The number of the piece.
     pub number: usize,
     read: Read,
 }
@@ -111,6 +114,7 @@ struct View {
 }
 
 impl View {
+    /// The entry at the index `place` of a folder, with its name.
     fn child(&self, parent: Node, place: usize) -> Option<(Node, String)> {
         let hashes = &self.index.hashes;
         match parent {
@@ -121,7 +125,8 @@ impl View {
             }
             Node::Folder(volume, folder) if place < PER_FOLDER => {
                 let number = folder * PER_FOLDER + place;
-                Some((Node::Piece(volume, number), file_name(number, hashes[volume].get(number)?)))
+                let hash = hashes[volume].get(number)?;
+                Some((Node::Piece(volume, number), file_name(number, hash)))
             }
             _ => None,
         }
