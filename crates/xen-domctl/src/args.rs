@@ -1,4 +1,4 @@
-//! The command line.
+//! The command line of xen-domctl, as clap parses it. The doc comments in this file are the text of `--help`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -470,8 +470,8 @@ impl Command {
         }
     }
 
-    /// The domain whose history gets this command. Those that may change nothing, or that read the name from a file, note
-    /// themselves.
+    /// The domain in whose history `main` records this command. A command that may change nothing, or that reads the
+    /// domain's name from a file, returns `None` and writes its own entry.
     pub fn domain_to_note(&self) -> Option<&str> {
         match self {
             Self::Shutdown { domain, .. }

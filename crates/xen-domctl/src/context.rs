@@ -1,4 +1,5 @@
-//! What every command needs: the cluster, xl, vg-tool and the signals.
+//! The [`Context`] that is passed to every command. It gives access to the cluster, to the programs xl and vg-tool, and
+//! to the signals, and it carries the options that several commands share.
 
 use std::os::fd::AsFd;
 use std::path::PathBuf;
@@ -21,14 +22,16 @@ use crate::whereabouts;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The tools and the common options of the running command.
 pub struct Context {
+    /// The control socket of cluster-join. `None`: the default path.
     pub socket: Option<PathBuf>,
     pub xl: Xl,
     pub vg_tool: VgTool,
     /// Readable when a signal asks this program to end.
     pub signals: SignalFd,
     /// Whether this start or migration was ordered by xen-keeper and not by a person.
-    pub kept: bool,
+    pub is_for_keeper: bool,
     /// Whether the command's changes outlast the running domain, as those of `set` and `grow` do.
     pub is_lasting: bool,
     /// `--yes` has answered the question of [`crate::question`].
@@ -38,7 +41,8 @@ pub struct Context {
 }
 
 impl Context {
-    /// The context of a person's command that handles the signals `stoppable`.
+    /// The context of a command that a person has typed. The signals `stoppable` are blocked, and arrive at
+    /// [`Self::signals`] instead.
     pub fn new(socket: Option<PathBuf>, stoppable: &[Signal]) -> anyhow::Result<Self> {
         let signals = nines_sys::proc::signal_fd(stoppable)?;
         Ok(Self {
@@ -46,7 +50,7 @@ impl Context {
             xl: Xl::from_env(),
             vg_tool: VgTool::from_env(),
             signals,
-            kept: false,
+            is_for_keeper: false,
             is_lasting: false,
             is_confirmed: false,
             is_best_effort: false,
@@ -54,8 +58,8 @@ impl Context {
     }
 
     /// Says, for a message, where the domain is now and whether it runs.
-    pub fn seen(&self, run: &RunDir, name: &str) -> String {
-        whereabouts::now(&self.xl, self.socket.as_deref(), run, name)
+    pub fn describe_state(&self, run: &RunDir, name: &str) -> String {
+        whereabouts::describe(&self.xl, self.socket.as_deref(), run, name)
     }
 
     /// Whether a signal has asked this program to end.
@@ -66,7 +70,7 @@ impl Context {
     /// Refuses to give the domain `name` `memory` more MiB if they are reserved for a domain that migrates to this
     /// host. Where xl would wait for that migration, a person's command waits too, and a keeper's is refused.
     pub fn check_room(&self, run: &RunDir, name: &str, memory: u64) -> anyhow::Result<()> {
-        if !self.kept
+        if !self.is_for_keeper
             && let Some(arrival) = arrivals::under_way(run)?.first()
             && Memory::of_host()?.balloons
         {

@@ -1,4 +1,7 @@
-//! The domain file that a name stands for, whether the domain runs or not.
+//! Finds the configuration with which a domain starts the next time, and compares it with the running domain.
+//!
+//! For an enrolled domain that is the file stored in the cluster. For any other domain it is this host's file in
+//! /etc/xen. `show`, `set`, `grow` and `remove` use it.
 
 use std::path::{Path, PathBuf};
 
@@ -25,10 +28,11 @@ pub struct Definition {
 }
 
 impl Definition {
-    /// Takes the enrolled file, or else this host's file in /etc/xen. This needs no quorum.
+    /// Takes the enrolled file, or else this host's file in /etc/xen. This needs no quorum. `None`: there is no such
+    /// file, or it describes a domain of another name.
     pub fn find(cluster: &mut Cluster, name: &str) -> anyhow::Result<Option<Self>> {
         check_name(name).map_err(anyhow::Error::msg)?;
-        let enrolment = cluster.enrolment(name, true)?.map(|enrolled| enrolled.value);
+        let enrolment = cluster.last_seen_enrolment(name)?.map(|enrolled| enrolled.value);
         let (path, text) = match (&enrolment, file_of(name)) {
             (Some(enrolment), _) => (keys::domain(name).into(), enrolment.file.clone()),
             (None, Some(path)) => {
@@ -38,7 +42,10 @@ impl Definition {
             (None, None) => return Ok(None),
         };
         let domain = notes::parse(text.as_bytes(), &path, Path::exists)?;
-        Ok((domain.name == name).then_some(Self { path, text, domain, enrolment }))
+        if domain.name != name {
+            return Ok(None);
+        }
+        Ok(Some(Self { path, text, domain, enrolment }))
     }
 
     /// The refusal for a name without a definition.
@@ -49,8 +56,8 @@ impl Definition {
     /// The domain with its volumes under the names that its note has. A volume that is gone keeps its name.
     pub fn as_started(&self, context: &Context) -> anyhow::Result<Domain> {
         let mut domain = self.domain.clone();
-        let (surveyed, ..) = context.vg_tool.look_up(&self.domain)?;
-        use_own_names(&mut domain, &surveyed);
+        let volume_disks = context.vg_tool.look_up(&self.domain)?.found;
+        use_own_names(&mut domain, &volume_disks);
         Ok(domain)
     }
 
@@ -64,21 +71,25 @@ impl Definition {
     }
 }
 
-/// The note of a domain whose lock this host has.
+/// The configuration of the running domain, from its note. `None`: this host lacks the domain's lock, or its note.
 pub fn running_here(cluster: &mut Cluster, name: &str) -> anyhow::Result<Option<Domain>> {
     let node = cluster.client.status()?.node;
-    if cluster.holder(name)?.is_some_and(|holder| holder.node == node) { RunDir::open()?.read(name) } else { Ok(None) }
+    let is_here = cluster.holder(name)?.is_some_and(|holder| holder.node == node);
+    if !is_here {
+        return Ok(None);
+    }
+    RunDir::open()?.read(name)
 }
 
 /// The halves of the guest's own mirrors, as this host has last seen them.
 pub fn copies(cluster: &mut Cluster, name: &str) -> anyhow::Result<Vec<Copy>> {
-    let (_, entry) = cluster.client.get(&keys::copies(name), true)?;
+    let entry = cluster.last_seen_key(&keys::copies(name))?;
     let entry = entry.map(|entry| Entry::read(&entry)).transpose().map_err(anyhow::Error::msg)?;
     Ok(entry.map(|entry| entry.record.copies).unwrap_or_default())
 }
 
 /// Says which settings of an enrolled domain wait for a restart, and returns them. `None`: no such domain runs here.
-pub fn tell_pending(context: &Context, name: &str) -> anyhow::Result<Option<Vec<Difference>>> {
+pub fn log_pending_changes(context: &Context, name: &str) -> anyhow::Result<Option<Vec<Difference>>> {
     let mut cluster = context.cluster()?;
     let Some(enrolled) = Definition::find(&mut cluster, name)?.filter(|it| it.enrolment.is_some()) else {
         return Ok(None);

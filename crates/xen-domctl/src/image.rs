@@ -1,5 +1,5 @@
-//! Writes a domain's memory to a file atomically. Plain xl would overwrite the file in place, make it readable for
-//! everybody, and not sync it.
+//! Writes a domain's memory to a file, for `xen-domctl save` and `dump-core`. The file appears atomically. Plain xl
+//! would overwrite the file in place, make it readable for everybody, and not sync it.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
@@ -34,7 +34,7 @@ pub struct Image {
 }
 
 impl Image {
-    /// Checks that the file can be written. Changes nothing.
+    /// Checks that the file at the path `typed` can be written, and has room for the domain's memory. Changes nothing.
     pub fn new(running: &Running, typed: &Path) -> anyhow::Result<Self> {
         let named = || typed.display().to_string();
         let refuse = |why: &str| Err(No(format!("{}: {why}", typed.display())).into());
@@ -69,10 +69,10 @@ impl Image {
         let name = &running.name;
         let id = running.id();
 
-        let mut is_told = false;
+        let mut has_logged = false;
         let written = || {
-            if context.is_interrupted() && !is_told {
-                is_told = true;
+            if context.is_interrupted() && !has_logged {
+                has_logged = true;
                 log(format_args!(
                     "{name}: the command is called off as soon as xl has ended; until then the guest stays suspended"
                 ));
@@ -99,8 +99,8 @@ impl Image {
         let named = || self.file.display().to_string();
         written.sync_all().with_context(named)?;
         // Without quorum the lock is skipped: no save can finish then, and a dump should still work.
-        let has_turn = cluster.client.status()?.quorate;
-        if has_turn {
+        let is_quorate = cluster.client.status()?.quorate;
+        if is_quorate {
             cluster.client.lock(RENAME_LOCK, Mode::Ex, Some(RENAME_LOCK_WAIT_MS), &named()).context(RENAME_LOCK)?;
         }
         let announced = cluster.refuse_to_overwrite(&self.file).and_then(|()| {
@@ -108,7 +108,7 @@ impl Image {
             File::open(self.file.parent().unwrap_or(&self.file)).and_then(|it| it.sync_all()).with_context(named)?;
             announce(cluster)
         });
-        if has_turn {
+        if is_quorate {
             // A failed unlock is harmless, because the lock also ends with the connection.
             let _ = cluster.client.unlock(RENAME_LOCK);
         }
@@ -128,7 +128,7 @@ pub fn dump(context: &Context, running: &mut Running, file: &Path) -> anyhow::Re
     running.cluster.refuse_to_overwrite(&image.file)?;
     let resume = !running.row.is_paused() && !running.row.has_ended();
     Work::Write { part: image.part.clone(), resume }.begin(&running.run, &running.name)?;
-    let held = if resume { pause::hold(context, running) } else { Ok(()) };
+    let held = if resume { pause::pause_domain(context, running) } else { Ok(()) };
     let written = held.and_then(|()| image.write(context, running, &["dump-core"]));
     let Running { run, name, guard, cluster, .. } = running;
     let done = written.and_then(|file| image.complete(cluster, &file, |_| Ok(())));

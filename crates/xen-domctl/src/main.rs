@@ -1,3 +1,5 @@
+//! The entry point. One executable serves as several programs.
+
 use std::path::Path;
 use std::process::ExitCode;
 

@@ -25,7 +25,7 @@ impl Context {
     ///
     /// The unfinished work of a killed command is finished or undone first.
     pub fn guard(&self, typed: &str) -> anyhow::Result<(RunDir, String, Guard)> {
-        let (run, name, guard) = self.guard_as_it_is(typed)?;
+        let (run, name, guard) = self.guard_without_cleanup(typed)?;
         unfinished::take_over(self, &run, &name, &guard)?;
         Ok((run, name, guard))
     }
@@ -33,12 +33,12 @@ impl Context {
     /// As [`Self::guard`], but finishes only an interrupted rename to this name.
     ///
     /// `set`, `grow` and a keeper's migration wait for any other process that is at work on the domain, such as a start.
-    pub fn guard_as_it_is(&self, typed: &str) -> anyhow::Result<(RunDir, String, Guard)> {
+    pub fn guard_without_cleanup(&self, typed: &str) -> anyhow::Result<(RunDir, String, Guard)> {
         let run = RunDir::open()?;
         unfinished::take_over_rename_to(self, &run, typed)?;
-        let name = called(&run, &self.xl, typed)?;
+        let name = resolve_domain(&run, &self.xl, typed)?;
         unfinished::take_over_rename_to(self, &run, &name)?;
-        let limit = if self.kept || self.is_lasting { GUARD_TIMEOUT } else { Duration::ZERO };
+        let limit = if self.is_for_keeper || self.is_lasting { GUARD_TIMEOUT } else { Duration::ZERO };
         let polling = Polling::new(limit, Duration::from_millis(250));
         loop {
             match run.guard(&name) {
@@ -53,7 +53,7 @@ impl Context {
 ///
 /// # Errors
 /// `typed` cannot be a domain's name, or the notes cannot be read.
-pub fn called(run: &RunDir, xl: &Xl, typed: &str) -> anyhow::Result<String> {
+pub fn resolve_domain(run: &RunDir, xl: &Xl, typed: &str) -> anyhow::Result<String> {
     if let Ok(id @ 1..) = typed.parse::<u32>() {
         let row = xl.list()?.into_iter().find(|row| row.id == id);
         let row = row.ok_or_else(|| No(format!("{id}: no domain of this host has this id")))?;
@@ -72,7 +72,10 @@ pub fn called(run: &RunDir, xl: &Xl, typed: &str) -> anyhow::Result<String> {
 
 /// The name of the note that has the same UUID as this row of `xl list`.
 fn noted_as(run: &RunDir, row: &Row) -> anyhow::Result<Option<String>> {
-    let uuid = |noted: &str| run.read(noted).ok().flatten()?.uuid();
+    let uuid = |noted: &str| {
+        let Ok(Some(domain)) = run.read(noted) else { return None };
+        domain.uuid()
+    };
     Ok(run.domains()?.into_iter().find(|noted| uuid(noted).as_ref() == Some(&row.uuid)))
 }
 
@@ -106,6 +109,7 @@ pub fn file_of(name: &str) -> Option<PathBuf> {
     places(&DIRECTORIES, name).into_iter().map(PathBuf::from).find(|path| path.is_file())
 }
 
+/// The paths that the file of the domain `name` may have, in the order in which they are tried.
 fn places(directories: &[&str], name: &str) -> Vec<String> {
     directories.iter().flat_map(|directory| ["", ".cfg"].map(|end| format!("{directory}/{name}{end}"))).collect()
 }

@@ -1,5 +1,6 @@
-//! Lets the network find a guest after a start on another host. Its NICs keep their Ethernet addresses, so the ARP
-//! caches of its neighbours stay right, and the switches are told the new port.
+//! Prepares the network for a guest that starts on this host, and lets the network find the guest after a failover. The
+//! guest's NICs keep their MAC addresses, so the ARP caches of its neighbours stay right. A broadcast tells the
+//! switches the new port.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use xen_host::program::Program;
 const RARP: u16 = 0x8035;
 const BRIDGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Prepares this host's bridges for these NICs, and warns of an MTU that they do not carry.
+/// Prepares this host's bridges for the NICs of the domain `name`, and warns of an MTU that they do not carry. `vifs`
+/// has xl's specification of each NIC.
 pub fn prepare(name: &str, vifs: &[String]) -> anyhow::Result<()> {
     let needs = needs::of_cards(vifs);
     needs::provide(&needs).map_err(|error| No(format!("{name}: {error:#}")))?;
@@ -58,8 +60,10 @@ pub fn fix_addresses(domain: &mut Domain, uuid: &str) {
 /// its traffic to its former host. A NIC with `vlan=` is left out, because the frame would be in the wrong VLAN.
 pub fn announce(domain: &Domain) {
     for vif in domain.vifs().iter().filter(|vif| vif_value(vif, "vlan").is_none()) {
-        let (Some(mac), Some(bridge)) = (vif_value(vif, "mac"), bridge_of(vif)) else { continue };
-        let (Some(frame), Ok(link)) = (announcement(mac), Link::named(&bridge)) else { continue };
+        let Some(mac) = vif_value(vif, "mac") else { continue };
+        let Some(bridge) = bridge_of(vif) else { continue };
+        let Some(frame) = announcement(mac) else { continue };
+        let Ok(link) = Link::named(&bridge) else { continue };
         let announced = broadcast(&link, &frame).and_then(|()| forget_port(&bridge, mac));
         if let Err(error) = announced {
             log(format_args!(

@@ -1,5 +1,5 @@
-//! `xen-domctl pause` and `unpause`. vg-keeper pauses domains too. This command and vg-keeper each set their own mark,
-//! and a domain runs only if neither mark is there.
+//! `xen-domctl pause` and `unpause`. vg-keeper pauses domains too, to protect their data. Neither may undo the other's
+//! pause. So each of the two creates its own marker file, and a domain is unpaused only if neither file exists.
 
 use std::path::{Path, PathBuf};
 
@@ -15,14 +15,14 @@ use crate::running::Running;
 const MAX_PAUSES: usize = 8;
 
 pub fn pause(context: &Context, typed: &str) -> anyhow::Result<Exit> {
-    hold(context, &context.running(typed)?)?;
+    pause_domain(context, &context.running(typed)?)?;
     Ok(Exit::Ok)
 }
 
 pub fn unpause(context: &Context, typed: &str) -> anyhow::Result<Exit> {
     let Running { run, name, identity, guard: _guard, .. } = context.running(typed)?;
     resume(context, &run, &identity)?;
-    if is_held_by_keeper(&name) {
+    if is_paused_by_vg_keeper(&name) {
         return Err(No(format!(
             "{name}: vg-keeper has paused it to protect its data, and lets it run on when that is safe; its log says why"
         ))
@@ -32,7 +32,7 @@ pub fn unpause(context: &Context, typed: &str) -> anyhow::Result<Exit> {
 }
 
 /// Pauses the domain, unless it is paused already.
-pub fn hold(context: &Context, running: &Running) -> anyhow::Result<()> {
+pub fn pause_domain(context: &Context, running: &Running) -> anyhow::Result<()> {
     let Running { run, name, row, .. } = running;
     run.mark(name, Mark::Paused, "")?;
     if row.is_paused() {
@@ -53,7 +53,7 @@ pub fn resume(context: &Context, run: &RunDir, identity: &Identity) -> anyhow::R
     run.unmark(name, Mark::Paused)?;
     for _ in 0..MAX_PAUSES {
         match context.xl.find(identity)?.iter().find(|row| row.is_paused()) {
-            Some(row) if !is_held_by_keeper(name) => context.xl.unpause(row.id)?,
+            Some(row) if !is_paused_by_vg_keeper(name) => context.xl.unpause(row.id)?,
             _ => return Ok(()),
         }
     }
@@ -61,7 +61,7 @@ pub fn resume(context: &Context, run: &RunDir, identity: &Identity) -> anyhow::R
 }
 
 /// Whether vg-keeper has paused the domain.
-pub fn is_held_by_keeper(name: &str) -> bool {
+pub fn is_paused_by_vg_keeper(name: &str) -> bool {
     // Tests override the path of vg-keeper's lock file. vg-keeper's folder has that path without the extension.
     let lock = std::env::var_os("VG_KEEPER_LOCK");
     let folder = lock.map_or_else(|| PathBuf::from("/run/vg-keeper"), |lock| Path::new(&lock).with_extension(""));

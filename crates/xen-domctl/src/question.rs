@@ -1,4 +1,4 @@
-//! The question before a command takes a guest's data or settings away. `--yes` answers it.
+//! Asks the user for confirmation before a command takes a guest's data or settings away. `--yes` skips the question.
 
 use std::io::{IsTerminal, Write, stderr, stdin};
 use std::os::fd::AsFd;
@@ -24,7 +24,7 @@ impl Loss<'_> {
             return Ok(());
         }
         self.tell();
-        if context.is_confirmed || !has_person() { Ok(()) } else { self.ask(context) }
+        if context.is_confirmed || !is_interactive() { Ok(()) } else { self.ask(context) }
     }
 
     /// For a loss that the command line does not show. Without a terminal, the command is refused with this `advice`.
@@ -37,7 +37,7 @@ impl Loss<'_> {
             return Ok(());
         }
         let domain = self.domain;
-        ensure!(has_person(), No(format!("{domain}: not changed: add --yes to confirm that{advice}")));
+        ensure!(is_interactive(), No(format!("{domain}: not changed: add --yes to confirm that{advice}")));
         self.ask(context)
     }
 
@@ -62,6 +62,6 @@ impl Loss<'_> {
 }
 
 /// Whether somebody would see a question, and could answer it.
-fn has_person() -> bool {
+fn is_interactive() -> bool {
     stdin().is_terminal() && stderr().is_terminal()
 }

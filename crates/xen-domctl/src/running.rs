@@ -1,4 +1,4 @@
-//! A domain that runs on this host, and that a command is about to change.
+//! Finds a domain that runs on this host, and locks it for a command that is about to change it.
 
 use nines_cli::{No, log};
 use xen_host::domain::Domain;
@@ -15,13 +15,16 @@ use crate::whereabouts;
 /// A domain that runs here. This host holds its lock, and this process holds its guard.
 #[derive(Debug)]
 pub struct Running {
+    /// The directory in which this host keeps the notes and guards of its domains.
     pub run: RunDir,
     pub name: String,
     pub guard: Guard,
     pub cluster: Cluster,
+    /// What the domain is recognised by in `xl list`.
     pub identity: Identity,
+    /// The domain's row in `xl list`, at the time when the domain was found.
     pub row: Row,
-    /// The domain's note.
+    /// The configuration of the running domain, from its note.
     pub domain: Domain,
 }
 
@@ -32,14 +35,15 @@ impl Context {
     /// [`No`] says where the domain is instead, or why it does not run.
     pub fn running(&self, typed: &str) -> anyhow::Result<Running> {
         let running = self.listed(typed)?;
-        if running.row.state.contains(['s', 'd']) {
+        let is_shut_down_or_dying = running.row.state.contains(['s', 'd']);
+        if is_shut_down_or_dying {
             return Err(running.refusal());
         }
         Ok(running)
     }
 
     /// As [`Self::running`], but refuses a paused domain. For commands that need an answer from the guest.
-    pub fn answering(&self, typed: &str) -> anyhow::Result<Running> {
+    pub fn running_unpaused(&self, typed: &str) -> anyhow::Result<Running> {
         let running = self.running(typed)?;
         if running.row.is_paused() { Err(running.refusal()) } else { Ok(running) }
     }
@@ -56,7 +60,7 @@ impl Context {
         let identity = Identity::of(&run, &name)?;
         let row = match &self.xl.find(&identity)?[..] {
             [row] if !row.is_half_moved() => row.clone(),
-            _ => return Err(No(format!("{name}: {}", self.seen(&run, &name))).into()),
+            _ => return Err(No(format!("{name}: {}", self.describe_state(&run, &name))).into()),
         };
         self.require_ours(&mut cluster, &identity)?;
         let domain = run.require(&name)?;
@@ -86,7 +90,8 @@ impl Running {
 
     /// If the domain is enrolled, warns that a change is lost when the keepers restart the domain.
     pub fn warn_if_enrolled(&mut self, context: &Context) {
-        if !context.is_lasting && self.cluster.enrolment(&self.name, true).is_ok_and(|enrolled| enrolled.is_some()) {
+        if !context.is_lasting && self.cluster.last_seen_enrolment(&self.name).is_ok_and(|enrolled| enrolled.is_some())
+        {
             let name = &self.name;
             log(format_args!(
                 "{name}: after a crash or the loss of this host, it starts without this change; xen-domctl set makes \
@@ -96,7 +101,7 @@ impl Running {
     }
 
     fn refusal(&self) -> anyhow::Error {
-        No(format!("{}: {}", self.name, whereabouts::here(&self.name, &self.row))).into()
+        No(format!("{}: {}", self.name, whereabouts::describe_row(&self.name, &self.row))).into()
     }
 }
 

@@ -11,21 +11,21 @@ use xen_host::xl::Xl;
 use crate::cluster::Cluster;
 
 /// A message that says where the domain is and whether it runs, and suggests a command to fix its state.
-pub fn now(xl: &Xl, socket: Option<&Path>, run: &RunDir, name: &str) -> String {
+pub fn describe(xl: &Xl, socket: Option<&Path>, run: &RunDir, name: &str) -> String {
     let rows = match Identity::of(run, name).and_then(|identity| xl.find(&identity)) {
         Ok(rows) => rows,
         Err(error) => return format!("cannot tell whether it runs here; see xl list: {error:#}"),
     };
     match rows.first() {
-        Some(row) => here(name, row),
+        Some(row) => describe_row(name, row),
         None => elsewhere(socket, name).unwrap_or_else(|error| {
             format!("it is not here, and it is unknown whether another host has it: {error:#}")
         }),
     }
 }
 
-/// As [`now`], for a domain whose row in xl's table is known.
-pub fn here(name: &str, row: &Row) -> String {
+/// As [`describe`], for a domain whose row in xl's table is known.
+pub fn describe_row(name: &str, row: &Row) -> String {
     let id = row.id;
     let again = format!("xen-domctl destroy {name} and create start it again");
     match Condition::of(row) {
@@ -55,6 +55,8 @@ pub enum Condition {
 
 impl Condition {
     pub fn of(row: &Row) -> Self {
+        // xl's state has six letters: the third is `p` for paused, the fourth `s` for shut down, the fifth the reason
+        // for that shutdown, and the sixth `d` for dying.
         let letter = |index: usize| row.state.as_bytes().get(index).copied().unwrap_or(b'-');
         match (letter(3), letter(4)) {
             _ if letter(5) == b'd' => Self::Ending,
@@ -67,7 +69,7 @@ impl Condition {
         }
     }
 
-    /// Whether only `xen-domctl destroy` helps, as [`here`] then says.
+    /// Whether only `xen-domctl destroy` helps, as [`describe_row`] then says.
     pub fn needs_destroy(self) -> bool {
         matches!(self, Self::Suspended | Self::Crashed | Self::ShutDown | Self::HalfMoved)
     }
@@ -102,7 +104,7 @@ mod tests {
             let name = name.into();
             let uuid = String::new();
             let state = state.into();
-            here("web", &Row { name, id: 7, memory: 64, vcpus: 1, state, time: 0.0, uuid })
+            describe_row("web", &Row { name, id: 7, memory: 64, vcpus: 1, state, time: 0.0, uuid })
         };
         for state in ["r-----", "-b----", "------"] {
             assert_eq!(told("web", state), "it runs here, with id 7");

@@ -16,6 +16,8 @@ use xen_host::monitor::log_folder;
 use xen_host::notes::{RunDir, remove};
 use xen_host::presence::{BY_XEND, Byte, Daemon, stop_file};
 
+/// Each daemon has a file in which it locks single bytes ([`Byte`]). The holder of such a lock shows the daemon's
+/// state.
 const DAEMONS: [Daemon; 2] = [Daemon::Receive, Daemon::Keeper];
 /// How long a daemon may take to end. `receive` first finishes the migrations that have got the source's "go".
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
@@ -103,7 +105,7 @@ fn stop(run: &RunDir) -> anyhow::Result<()> {
         while let Some(pid) = file.holder(Byte::Works)? {
             // Errors are ignored, because the process may just have ended.
             let _ = kill(pid, Signal::SIGTERM);
-            let has_ended = within(STOP_TIMEOUT, || Ok(file.holder(Byte::Works)? != Some(pid)))?;
+            let has_ended = becomes_true_within(STOP_TIMEOUT, || Ok(file.holder(Byte::Works)? != Some(pid)))?;
             if !has_ended {
                 bail!("{}: process {pid} has not ended after {} s", daemon.name(), STOP_TIMEOUT.as_secs());
             }
@@ -119,7 +121,7 @@ fn start(run: &RunDir) -> anyhow::Result<()> {
         let file = daemon.file(run)?;
         let is_expected = supervised.lines().any(|name| name == daemon.name()) || file.holder(Byte::Present)?.is_some();
         let limit = if is_expected { START_TIMEOUT } else { Duration::ZERO };
-        let runs = within(limit, || Ok(file.holder(Byte::Works)?.is_some()))?;
+        let runs = becomes_true_within(limit, || Ok(file.holder(Byte::Works)?.is_some()))?;
         if !runs {
             spawn(run, daemon).context(daemon.name())?;
         }
@@ -142,7 +144,8 @@ fn spawn(run: &RunDir, daemon: Daemon) -> anyhow::Result<()> {
     let mut child =
         command.env(nines_cli::LOG, "time").stdin(Stdio::null()).stdout(ready.try_clone()?).stderr(messages).spawn()?;
 
-    let is_ready = within(START_TIMEOUT, || Ok(ready.metadata()?.len() > 0 || child.try_wait()?.is_some()))?;
+    let is_ready =
+        becomes_true_within(START_TIMEOUT, || Ok(ready.metadata()?.len() > 0 || child.try_wait()?.is_some()))?;
     if let Some(status) = child.try_wait()? {
         bail!("has ended at once with {status}; see {}", path.display());
     }
@@ -153,6 +156,6 @@ fn spawn(run: &RunDir, daemon: Daemon) -> anyhow::Result<()> {
 }
 
 /// Polls `is_done`, and returns whether it became true within `limit`.
-fn within(limit: Duration, is_done: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<bool> {
+fn becomes_true_within(limit: Duration, is_done: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<bool> {
     Polling::new(limit, POLL_INTERVAL).try_until(is_done)
 }

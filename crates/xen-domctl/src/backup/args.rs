@@ -1,4 +1,5 @@
-//! The command lines of domu-backup and domu-restore.
+//! The command lines of domu-backup and domu-restore, as clap parses them. The doc comments in this file are the text
+//! of `--help`.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,8 @@
-//! Finds the hash of each piece of a backup. Of a raid1 volume it reads only the areas that were written since the last
-//! backup (see [`replica::changes`]), and a sample of the rest.
+//! Makes a backup to restic incremental. A backup stores each volume as pieces of 1 MiB that are named by their hashes,
+//! and this file finds those hashes.
+//!
+//! For a raid1 volume, the kernel counts the writes since the last backup, which gives a map of the changed areas (see
+//! [`replica::changes`]). Then only these areas are read, and a sample of the rest, which checks the map.
 
 use std::io;
 
@@ -22,22 +25,29 @@ use crate::context::Context;
 /// The number of backups after which the samples have covered every piece.
 pub const TURNS: u8 = 30;
 
+/// A piece has changed although the map has no write there. So the map is wrong, or a leg is.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}: MiB {1} differs from the last backup, although no write to it was recorded")]
-pub struct Unexplained(pub Volume, pub usize);
+#[error("{volume}: MiB {number} differs from the last backup, although no write to it was recorded")]
+pub struct Unexplained {
+    pub volume: Volume,
+    /// The number of the piece.
+    pub number: usize,
+}
 
-/// The counting of one volume's writes during a backup.
+/// Has the kernel count the writes to one volume, from this backup on until the next one.
 pub struct Tracker {
     control: Control,
     id: String,
     name: Volume,
     /// The map of the last backup that is complete.
     valid: Option<Map>,
+    /// The empty map that begins with this backup.
     next: Map,
 }
 
 impl Tracker {
-    /// Call this before the snapshot is made. `None`: the volume's writes cannot be counted.
+    /// Begins to count writes under `mark`, the random name of this backup. Call this before the snapshot is made.
+    /// `None`: the volume's writes cannot be counted.
     pub fn start(client: &mut Client, part: &Part, mark: &str) -> Option<Self> {
         if !part.saved.raid1 {
             return None;
@@ -50,7 +60,7 @@ impl Tracker {
 
         let valid = Map::get(client, &part.id, false);
         let next = Map::new(mark, part.saved.bytes / 512);
-        let tracker = Self { control, id: part.id.clone(), name: part.saved.copies[0].clone(), valid, next };
+        let tracker = Self { control, id: part.id.clone(), name: part.saved.source_volume().clone(), valid, next };
         let started = tracker.counters().start(&tracker.next);
         if let Err(error) = started {
             log(format_args!("{}: cannot track its writes for the next backup: {error}", tracker.name));
@@ -61,11 +71,15 @@ impl Tracker {
 
     /// Call this after the snapshot is made. `None`: the writes since the backup with this mark are not all known.
     pub fn since(&self, mark: &str) -> Option<Map> {
-        let map = self.valid.clone().filter(|map| map.mark == mark && map.sectors == self.next.sectors)?;
+        let map = self.valid.clone()?;
+        if map.mark != mark || map.sectors != self.next.sectors {
+            return None;
+        }
         self.counters().add_to(map)
     }
 
-    /// The backup is complete. If this fails, the next one reads everything.
+    /// Stores the new map in the cluster, after the backup is complete. If this fails, the next backup reads
+    /// everything.
     pub fn commit(mut self, client: &mut Client) {
         self.valid = match Map::put(client, &self.id, Some(&self.next)) {
             Ok(()) => Some(self.next.clone()),
@@ -95,13 +109,17 @@ fn counters<'a>(control: &'a Control, id: &'a str) -> Counters<impl Fn(&str) -> 
 /// Where the volume with this id was written since its last backup. `None`: not all writes are known.
 pub fn written(context: &Context, id: &str) -> Option<Map> {
     let control = Control::open().ok()?;
-    let map = Map::get(&mut context.cluster().ok()?.client, id, false)?;
+    let map = {
+        let mut cluster = context.cluster().ok()?;
+        Map::get(&mut cluster.client, id, false)?
+    };
     counters(&control, id).add_to(map)
 }
 
-/// Which of the pieces are read that the map calls unchanged.
+/// Which pieces are read although the map says that they are unchanged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Sample {
+    /// One piece in [`TURNS`]: those whose number leaves this remainder.
     Turn(u8),
     /// The map is in doubt. A piece that differs is new, unless another leg still has it as it was.
     All,
@@ -130,7 +148,7 @@ pub fn update(
 ) -> anyhow::Result<u64> {
     let part = &frozen.held.plan.parts[volume];
     let zeros = hash(&vec![0; PIECE]);
-    let name = &part.saved.copies[0];
+    let name = part.saved.source_volume();
     let bytes = part.saved.bytes;
     let mut read = 0;
     let mut new = 0;
@@ -147,9 +165,9 @@ pub fn update(
         if found == *known {
             continue;
         }
-        ensure!(!is_clean || sample == Sample::All, Unexplained(name.clone(), number));
+        ensure!(!is_clean || sample == Sample::All, Unexplained { volume: name.clone(), number });
 
-        let piece = Changed { id: &part.id, span: (offset, length), former: *known, found, is_clean };
+        let piece = Changed { id: &part.id, offset, length, former: *known, found, is_clean };
         let is_rot = rot.explains(frozen.work.context, &piece);
         if is_rot {
             continue;
@@ -160,6 +178,6 @@ pub fn update(
         *known = found;
     }
     log(format_args!("{name}: {} MiB, {read} read, {new} new", hashes.len()));
-    rot.tell(&frozen.held.contents.name, part);
+    rot.log_findings(&frozen.held.contents.name, part);
     Ok(new)
 }

@@ -1,4 +1,8 @@
-//! A domain's volumes as they are at one moment: snapshots if it runs, and else the volumes themselves.
+//! Gives a backup a consistent state of a domain's volumes to read: snapshots if the domain runs, and else the volumes
+//! themselves.
+//!
+//! There are two steps. [`Held`] has chosen and activated the volumes, and keeps a stopped domain from starting.
+//! [`Frozen`] has taken the snapshots, and reads from them.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -6,7 +10,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use backup_store::contents::{Chain, Contents, Saved};
+use backup_store::contents::{Chain, Contents};
 use backup_store::restic::is_readable;
 use backup_store::settings::Settings;
 use backup_store::{PIECE, WATCH_INTERVAL};
@@ -32,15 +36,17 @@ const HOOK_TIMEOUT: Duration = Duration::from_secs(600);
 /// in the store. fivenines-speed(7) has both sides.
 const SNAPSHOT_CHUNK: &str = "16k";
 
-/// A domain whose volumes are active here.
+/// A domain that is ready for its backup: the volumes to read are active on this host.
 pub struct Held {
     pub plan: Plan,
+    /// The table of contents of the new backup.
     pub contents: Contents,
+    /// Keeps a stopped domain from starting on this host.
     _guard: Option<Guard>,
 }
 
 impl Held {
-    /// `work` must have the lock of the backup.
+    /// Plans the backup and activates its volumes. `work` must have the lock of the backup.
     pub fn new(work: &Work<'_>, Order { name, file, .. }: Order<'_>, settings: &Settings) -> anyhow::Result<Self> {
         let mut plan = plan(work.context, name, file)?;
         let mut guard = None;
@@ -60,7 +66,7 @@ impl Held {
             |part: &mut Part| part.saved.copies.iter().any(|it| settings.lists("LEAVE_OUT", &it.to_string()));
         let left_out: Vec<_> = plan.parts.extract_if(.., is_left_out).map(|part| part.saved).collect();
         for saved in &left_out {
-            log(format_args!("not in the backup, because of LEAVE_OUT: {}", saved.copies[0]));
+            log(format_args!("not in the backup, because of LEAVE_OUT: {}", saved.source_volume()));
         }
         ensure!(
             !plan.parts.is_empty(),
@@ -81,6 +87,7 @@ impl Held {
         Ok(Self { plan, contents, _guard: guard })
     }
 
+    /// Takes the snapshots if the domain runs, and opens the devices that the backup reads.
     pub fn freeze<'a>(
         &'a self,
         work: &'a Work<'a>,
@@ -92,7 +99,7 @@ impl Held {
         let sources: Vec<Volume> = if self.plan.is_running {
             self.take_snapshots(work, order, settings)?
         } else {
-            self.contents.volumes.iter().map(|saved| saved.copies[0].clone()).collect()
+            self.contents.volumes.iter().map(|saved| saved.source_volume().clone()).collect()
         };
 
         // A copy may have failed after the plan was made and before its snapshot.
@@ -103,14 +110,15 @@ impl Held {
             ensure!(is_same, "{name}: a copy of its data has just become stale: try again");
         }
 
-        let disks = sources.iter().map(|volume| work::open(volume, false)).collect::<anyhow::Result<_>>()?;
+        let disks = sources.iter().map(work::open_to_read).collect::<anyhow::Result<_>>()?;
         Ok(Frozen { work, held: self, disks, rate, next: Instant::now().into(), piece: Aligned::new(0, PIECE).into() })
     }
 
     /// Takes the snapshots between the two runs of the administrator's hook, and returns them.
     fn take_snapshots(&self, work: &Work<'_>, order: Order<'_>, settings: &Settings) -> anyhow::Result<Vec<Volume>> {
         let name = order.name;
-        let snapshots = self.plan_snapshots(order.snapshot_size.or(settings.mebibytes("SNAPSHOT_SIZE")?))?;
+        let default_size = settings.mebibytes("SNAPSHOT_SIZE")?;
+        let snapshots = self.plan_snapshots(order.snapshot_size.or(default_size))?;
         let hook = settings.get("HOOK");
         if let Some(hook) = &hook {
             work.undo.later(Step::HookAfter(hook.clone(), name.into()))?;
@@ -132,7 +140,7 @@ impl Held {
         let mut needed_by_group = BTreeMap::<String, u64>::new();
         let mut snapshots = Vec::new();
         for Part { saved, snapshot, .. } in &self.plan.parts {
-            let origin = saved.copies[0].clone();
+            let origin = saved.source_volume().clone();
             let size = size.unwrap_or(((saved.bytes / 10) >> 20).max(16));
             let needed = needed_by_group.entry(origin.vg.clone()).or_default();
             // lvcreate makes no snapshot much larger than its origin.
@@ -156,6 +164,7 @@ impl Held {
     }
 }
 
+/// An LVM snapshot that is to be taken.
 struct Snapshot {
     origin: Volume,
     lv: String,
@@ -205,7 +214,7 @@ fn at_one_moment(work: &Work<'_>, name: &str, snapshots: &[Snapshot]) -> anyhow:
     let unpause = Step::Unpause(name.into());
     let running = context.running(name)?;
     if !running.row.is_paused() {
-        work.undo.after(unpause.clone(), || pause::hold(context, &running))?;
+        work.undo.after(unpause.clone(), || pause::pause_domain(context, &running))?;
     }
     let rows = take().and_then(|()| context.xl.find(&running.identity));
     if !running.row.is_paused() {
@@ -243,6 +252,7 @@ pub fn run_hook(hook: &str, when: &str, name: &str, work: Option<&Work<'_>>) -> 
     Ok(())
 }
 
+/// The open devices of a backup. Their data does not change while it is read.
 pub struct Frozen<'a> {
     pub work: &'a Work<'a>,
     pub held: &'a Held,
@@ -251,7 +261,7 @@ pub struct Frozen<'a> {
     rate: Option<u64>,
     /// When the rate allows the next read.
     next: Cell<Instant>,
-    /// New memory for each piece would cost more than its hash.
+    /// The buffer for all reads. A new one for each piece would cost more time than its hash.
     piece: RefCell<Aligned>,
 }
 
@@ -263,8 +273,8 @@ impl Frozen<'_> {
             std::thread::sleep(self.next.get().saturating_duration_since(Instant::now()));
             self.next.set(Instant::now() + Duration::from_nanos(1_000_000_000 / rate));
         }
-        let Saved { copies, bytes, .. } = &self.held.contents.volumes[volume];
-        work::show_progress(&copies[0], offset, *bytes);
+        let saved = &self.held.contents.volumes[volume];
+        work::show_progress(saved.source_volume(), offset, saved.bytes);
         let hint = if self.held.plan.is_running {
             " (if its snapshot has run full, give a larger --snapshot-size)"
         } else {
@@ -273,7 +283,7 @@ impl Frozen<'_> {
         let mut piece = RefMut::map(self.piece.borrow_mut(), |piece| &mut piece[..length]);
         self.disks[volume]
             .read_aligned(offset, &mut piece)
-            .with_context(|| format!("{}: cannot be read{hint}", copies[0]))?;
+            .with_context(|| format!("{}: cannot be read{hint}", saved.source_volume()))?;
         Ok(piece)
     }
 }

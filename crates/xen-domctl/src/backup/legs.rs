@@ -1,4 +1,5 @@
-//! Reads a piece from each leg of a mirrored volume that is active here.
+//! Reads the same bytes from each leg of a raid1 volume that is active on this host. A normal read returns the data of
+//! only one leg, so a backup or a restore uses this to find out whether the legs differ.
 
 use nines_proto::records::copies::Copy;
 use nines_proto::records::mirrors::Stored;
@@ -17,17 +18,22 @@ pub struct WholeMirror {
 impl WholeMirror {
     /// `None`: the volume with this id has a stale leg, or the cluster has no record of its legs.
     pub fn of(context: &Context, id: &str) -> Option<Self> {
-        let stored = Stored::get(&mut context.cluster().ok()?.client, id).ok()?;
+        let stored = {
+            let mut cluster = context.cluster().ok()?;
+            Stored::get(&mut cluster.client, id).ok()?
+        };
         let legs: Vec<_> = stored.mirror.legs.into_iter().map(|leg| leg.copy).collect();
         if legs.len() < 2 || !legs.iter().all(Copy::is_in_sync) {
             return None;
         }
-        Some(Self { control: Control::open().ok()?, id: id.into(), legs })
+        let control = Control::open().ok()?;
+        Some(Self { control, id: id.into(), legs })
     }
 
-    /// `None`: a leg has failed, or cannot be read there.
-    pub fn read(&self, (offset, length): (u64, usize)) -> Option<Vec<Vec<u8>>> {
+    /// The bytes of each leg, in the order of [`Self::legs`]. `None`: a leg has failed, or cannot be read there.
+    pub fn read(&self, offset: u64, length: usize) -> Option<Vec<Vec<u8>>> {
         let ids: Vec<_> = self.legs.iter().map(|leg| leg.id.clone()).collect();
-        Legs::find(&self.control, &self.id, &ids)?.read(&(offset..offset + length as u64)).ok()
+        let legs = Legs::find(&self.control, &self.id, &ids)?;
+        legs.read(&(offset..offset + length as u64)).ok()
     }
 }

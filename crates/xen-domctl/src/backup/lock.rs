@@ -18,7 +18,7 @@ use xen_host::notes::RunDir;
 use super::work::Work;
 use crate::cluster::Cluster;
 use crate::context::Context;
-use crate::names::called;
+use crate::names::resolve_domain;
 
 const PREFIX: &str = "B_";
 /// The lock's note for a backup of `domu-backup --all`.
@@ -37,11 +37,11 @@ const REPOSITORY: &str = "domu-backup";
 /// That lock's note for a restore.
 const RESTORE: &str = "domu-restore";
 
-/// The locks of one backup.
+/// The locks of one domain's backup: the cluster lock, and a file lock on this host.
 pub struct Lock {
     name: String,
     cluster: Cluster,
-    /// Without quorum there is only this one.
+    /// Without quorum the cluster lock is not taken, and only this lock keeps a second backup away.
     _local: Flock<File>,
 }
 
@@ -50,10 +50,10 @@ impl Lock {
     pub fn take(work: &Work<'_>, name: &str, is_nightly: bool) -> anyhow::Result<()> {
         let mut cluster = work.context.cluster()?;
         // A command that is at work on the domain has not seen this backup, and would not call it off.
-        let (run, _, _guard) = work.context.guard_as_it_is(name)?;
+        let (run, _, _guard) = work.context.guard_without_cleanup(name)?;
         take(&mut cluster, name, is_nightly)?;
         let file = File::create(run.hidden(&format!("{name}.backup")))?;
-        let local = Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|_| is_busy(name))?;
+        let local = Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|_| busy_error(name))?;
         work.undo.hold(&[cluster.client.as_fd(), local.as_fd()])?;
         work.lock.replace(Some(Self { name: name.into(), cluster, _local: local }));
         Ok(())
@@ -96,13 +96,15 @@ impl Lock {
     }
 }
 
-/// Why a command takes the repository's lock. Backups and restores share it. The care (check and prune) takes it exclusively.
+/// Why a command takes the repository's lock. Backups and restores share the lock. The repository's care, which is
+/// `restic check` and `restic prune`, takes it exclusively.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     Backup,
     Restore,
+    /// Verifying and pruning. This gives way to any backup or restore that waits.
     Care,
-    /// A care that gives way only to restores.
+    /// As `Care`, but it has been put off for so long that it gives way only to restores.
     OverdueCare,
 }
 
@@ -112,7 +114,9 @@ impl Purpose {
     }
 }
 
+/// The cluster lock of the restic repository, which lasts as long as its connection.
 pub struct RepositoryLock {
+    /// `None`: the connection has broken.
     cluster: Option<Cluster>,
     purpose: Purpose,
 }
@@ -183,10 +187,10 @@ fn take(cluster: &mut Cluster, name: &str, is_nightly: bool) -> anyhow::Result<(
         }
         sleep(LOCK_POLL_INTERVAL);
     }
-    Err(is_busy(name).into())
+    Err(busy_error(name).into())
 }
 
-fn is_busy(name: &str) -> No {
+fn busy_error(name: &str) -> No {
     No(format!("{name}: another backup of it is being made"))
 }
 
@@ -219,7 +223,7 @@ pub fn call_off_if(context: &Context, verb: &str, is_in_the_way: impl Fn(&str, &
 /// may need to unpause the domain.
 pub fn call_off(context: &Context, verb: &str, typed: &str) {
     call_off_if(context, verb, |name, _| {
-        called(&RunDir::from_env(), &context.xl, typed).is_ok_and(|called| called == name)
+        resolve_domain(&RunDir::from_env(), &context.xl, typed).is_ok_and(|called| called == name)
             && context.cluster().is_ok_and(|mut cluster| cluster.require_ours(name).is_ok())
     });
 }
@@ -228,7 +232,7 @@ pub fn call_off(context: &Context, verb: &str, typed: &str) {
 pub fn call_off_for_start(context: &Context, domain: &str) {
     let is_stopped = || context.cluster().is_ok_and(|mut cluster| matches!(cluster.holder(domain), Ok(None)));
     call_off_if(context, "create", |name, holder| {
-        name == domain && (context.kept || holder.note == NIGHTLY && is_stopped())
+        name == domain && (context.is_for_keeper || (holder.note == NIGHTLY && is_stopped()))
     });
 }
 

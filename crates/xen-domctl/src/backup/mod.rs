@@ -1,4 +1,5 @@
-//! domu-backup(8) and domu-restore(8). [`backup_store`] has the formats and restic.
+//! The programs domu-backup(8) and domu-restore(8), which back a domain up and restore it. This file has the entry
+//! points of a backup, and sends it to the domain's host. The crate [`backup_store`] has the formats, and runs restic.
 //!
 //! ```text
 //! survey, plan  which volumes and copies are read
@@ -43,7 +44,7 @@ use xen_host::domain::check_name;
 
 use crate::context::{Context, ending_signals};
 use crate::migrate;
-use crate::remote::client::Host;
+use crate::remote::client::{Host, Input};
 pub(crate) use args::Options;
 pub(crate) use restore::roll_back;
 pub use restore::{EXTRACTOR, READER, extract_unprivileged, read_for_nbdkit, restore};
@@ -87,7 +88,8 @@ pub(crate) fn as_verb(context: &Context, name: &str, options: &Options, is_here:
     work::exit(context, back_up_anywhere(context, order, output, is_here))
 }
 
-/// Without `output` the backup goes to restic.
+/// Makes the backup on the host that has the domain, or on this host if `is_here`. `output` is the file to write.
+/// Without it the backup goes to restic.
 fn back_up_anywhere(context: &Context, order: Order<'_>, output: Option<&Path>, is_here: bool) -> anyhow::Result<Exit> {
     let name = order.name;
     check_name(name).map_err(|_| anyhow!("`{}' is not the name of a domain", nines_cli::clean(name)))?;
@@ -131,8 +133,8 @@ fn back_up_on_host(work: &Work<'_>, host: &Host, order: Order<'_>, output: Optio
 
     let output = output.map(|path| Output::open(work, path)).transpose()?;
     let session = host.connect(&migrate::Options::default())?;
-    let Some(mut output) = output else { return host.run(session, words, false, signals) };
-    let exit = host.run_into(session, words, false, signals, &mut |bytes| output.write(bytes))?;
+    let Some(mut output) = output else { return host.run(session, words, Input::None, signals) };
+    let exit = host.run_into(session, words, Input::None, signals, &mut |bytes| output.write(bytes))?;
     if exit == Exit::Code(0) {
         output.finish(name, time)?;
     }

@@ -1,4 +1,5 @@
-//! Decides what goes into the backup of a domain.
+//! Decides what goes into the backup of a domain: which volumes, and which copy of each mirror is read. This file does
+//! no I/O. [`super::survey`] collects the facts as a [`Survey`], and [`Survey::plan`] turns them into a [`Plan`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ use xen_host::file::{self, Value};
 
 use super::survey::name_in;
 use crate::making::hosts::Pv;
-use crate::making::is_fit_name;
+use crate::making::is_valid_name;
 use crate::volume::UNFINISHED;
 
 pub const LV_COLUMNS: &str = "lv_full_name,vg_uuid,lv_uuid,lv_attr,lv_size,lv_tags,origin,segtype,devices";
@@ -56,6 +57,7 @@ impl Lv {
         format!("{}{}", self.vg_uuid, self.uuid).replace('-', "")
     }
 
+    /// Whether `lv_attr` has this letter at the index `place`. lvs(8) explains the letters.
     fn has(&self, place: usize, letter: u8) -> bool {
         self.attr.as_bytes().get(place) == Some(&letter)
     }
@@ -76,6 +78,7 @@ impl Lv {
         self.has(5, b'o')
     }
 
+    /// `p` marks a volume with a missing disk. A raid1 can be read nevertheless.
     fn is_readable(&self) -> bool {
         !self.has(8, b'p') || self.segtype == "raid1"
     }
@@ -116,13 +119,14 @@ pub struct Plan {
     pub disks: Vec<Pv>,
 }
 
-/// One volume, or the halves of one mirror. Its first copy is in sync and can be read.
+/// One volume, or the halves of one mirror. Its first copy is in sync, and is the one that is read.
 #[derive(Debug, Default)]
 pub struct Part {
+    /// Its entry in the backup's table of contents.
     pub saved: Saved,
-    /// The UUIDs of that copy.
+    /// The UUIDs of the group and the volume of the copy that is read.
     pub id: String,
-    /// Those of all its copies.
+    /// The ids of all its copies.
     pub ids: Vec<String>,
     /// The cluster's record of that copy, if it is a half.
     pub half: Option<Copy>,
@@ -133,13 +137,15 @@ pub struct Part {
 }
 
 /// A volume that only this domain writes to.
-struct Own<'a> {
+struct OwnVolume<'a> {
     lv: &'a Lv,
+    /// The host that has the volume's first disk. Empty for this host.
     host: &'a str,
+    /// The cluster's record of the volume, if it is a half of the guest's mirror.
     copy: Option<&'a Copy>,
 }
 
-impl Own<'_> {
+impl OwnVolume<'_> {
     fn can_be_source(&self) -> bool {
         self.lv.is_readable() && self.copy.is_none_or(|copy| copy.is_in_sync())
     }
@@ -156,7 +162,7 @@ impl Survey<'_> {
         let parts = parts(&own)?;
         let sources: Vec<_> = parts.iter().map(|part| part[0]).collect();
         let is_running = self.is_running;
-        if let Some(Own { lv, .. }) = sources.iter().find(|source| is_running && source.lv.is_snapshot()) {
+        if let Some(OwnVolume { lv, .. }) = sources.iter().find(|source| is_running && source.lv.is_snapshot()) {
             return Err(format!(
                 "its disk {} is a snapshot, of which no snapshot can be taken: shut the domain down first",
                 lv.name
@@ -182,14 +188,15 @@ impl Survey<'_> {
     }
 
     /// The first of the `copies` is read. `hosts` are those of all the domain's volumes.
-    fn part(&self, copies: &[&Own<'_>], hosts: &BTreeSet<&str>) -> Part {
+    fn part(&self, copies: &[&OwnVolume<'_>], hosts: &BTreeSet<&str>) -> Part {
         let source = copies[0];
+        let host_number = hosts.iter().filter(|host| **host < source.host).count();
         Part {
             saved: Saved {
                 copies: names(copies.iter().map(|own| own.lv)),
                 bytes: self.bytes(source.lv),
                 raid1: source.lv.segtype == "raid1",
-                host: hosts.iter().filter(|host| **host < source.host).count().try_into().unwrap_or_default(),
+                host: host_number.try_into().unwrap_or_default(),
             },
             id: source.lv.id(),
             ids: copies.iter().map(|own| own.lv.id()).collect(),
@@ -201,7 +208,7 @@ impl Survey<'_> {
 
     /// The volumes to save, and a domain file that names them all. A running domain may have more disks than its file,
     /// and its record may list copies that are not attached.
-    fn own_volumes(&self, disks: &[Disk]) -> Result<(String, Vec<Own<'_>>), String> {
+    fn own_volumes(&self, disks: &[Disk]) -> Result<(String, Vec<OwnVolume<'_>>), String> {
         let mut volumes = BTreeMap::new();
         for disk in disks.iter().filter(|disk| is_own(disk)) {
             let lv = self.volume_of(disk)?;
@@ -220,12 +227,13 @@ impl Survey<'_> {
         Ok((file, volumes.into_values().map(|lv| self.locate(lv)).collect()))
     }
 
-    /// A volume of the user may have the usual name, or that may be too long.
+    /// The name for the snapshot of `origin`. It is made from a checksum if the usual name is too long, or a volume of
+    /// the user has it.
     fn snapshot_name(&self, origin: &Lv) -> String {
         let usual = Volume { lv: origin.name.lv.clone() + BACKUP_SNAPSHOT, ..origin.name.clone() };
         let is_taken = self.volumes.iter().any(|lv| lv.name == usual && !lv.has_tag(&super::lock::tag(self.name)));
         let other = || format!("domu{:08x}{BACKUP_SNAPSHOT}", crc32fast::hash(origin.uuid.as_bytes()));
-        if is_fit_name(&usual) && !is_taken { usual.lv } else { other() }
+        if is_valid_name(&usual) && !is_taken { usual.lv } else { other() }
     }
 
     fn volume_of(&self, disk: &Disk) -> Result<&Lv, String> {
@@ -233,14 +241,14 @@ impl Survey<'_> {
         found.ok_or_else(|| format!("its disk {} is not a volume, and cannot be backed up", disk.specification))
     }
 
-    fn locate<'a>(&'a self, lv: &'a Lv) -> Own<'a> {
+    fn locate<'a>(&'a self, lv: &'a Lv) -> OwnVolume<'a> {
         let id = lv.uuid.replace('-', "");
         let name = lv.name.to_string();
         // A new volume with the name of a removed copy is treated as that copy until it is resynced.
         let successor = || self.copies.iter().find(|copy| copy.volume == name && !copy.is_in_sync());
         let copy = self.copies.iter().find(|copy| copy.id.ends_with(&id)).or_else(successor);
         let disk = self.disks.iter().find(|disk| lv.devices.split('(').next() == Some(&disk.pv_name));
-        Own { lv, host: disk.map_or("", |disk| &disk.pv_host), copy }
+        OwnVolume { lv, host: disk.map_or("", |disk| &disk.pv_host), copy }
     }
 
     /// The size of the volume's device. For a snapshot this is its origin's size, because lvs reports the COW size.
@@ -251,8 +259,8 @@ impl Survey<'_> {
 }
 
 /// Groups the copies by mirror. The first copy of each group is read: it is in sync, and on this host if possible.
-fn parts<'a>(own: &'a [Own<'a>]) -> Result<Vec<Vec<&'a Own<'a>>>, String> {
-    let mut parts: BTreeMap<String, Vec<&Own<'_>>> = BTreeMap::new();
+fn parts<'a>(own: &'a [OwnVolume<'a>]) -> Result<Vec<Vec<&'a OwnVolume<'a>>>, String> {
+    let mut parts: BTreeMap<String, Vec<&OwnVolume<'_>>> = BTreeMap::new();
     for own in own {
         let key = own.copy.map_or_else(|| own.lv.name.to_string(), |copy| copy.array.clone());
         parts.entry(key).or_default().push(own);

@@ -1,4 +1,6 @@
-//! What the cluster remembers of its backups, and the ids that tell its backups from all others.
+//! Reads and writes the cluster's keys about backups: one for each domain, and one for the repository. They have the
+//! time of the last backup, and random ids for the cluster and for each guest. The ids tell backups apart where names
+//! are equal or have changed.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +14,16 @@ use super::random_id;
 use crate::cluster::Cluster;
 use crate::context::Context;
 
+/// The record of each domain, by its name.
 pub fn all(cluster: &mut Cluster) -> anyhow::Result<BTreeMap<String, Backup>> {
-    Ok(Backup::all(&cluster.client.keys(keys::BACKUPS, false)?.1))
+    let (_revision, entries) = cluster.client.keys(keys::BACKUPS, false)?;
+    Ok(Backup::all(&entries))
 }
 
 /// The record as this host has last seen it. It is empty on a machine without a cluster.
 pub fn last_seen<T: DeserializeOwned + Default>(context: &Context, key: &str) -> T {
     let Ok(mut cluster) = context.cluster() else { return T::default() };
-    let Ok((_, Some(entry))) = cluster.client.get(key, true) else { return T::default() };
+    let Ok(Some(entry)) = cluster.last_seen_key(key) else { return T::default() };
     serde_json::from_str(&entry.value).unwrap_or_default()
 }
 
@@ -29,7 +33,7 @@ where
     T: Serialize + DeserializeOwned + Default + Clone + PartialEq,
 {
     loop {
-        let (_, entry) = cluster.client.get(key, false)?;
+        let entry = cluster.current_key(key)?;
         let former: T = entry.as_ref().and_then(|entry| serde_json::from_str(&entry.value).ok()).unwrap_or_default();
         let mut record = former.clone();
         edit(&mut record);
@@ -58,7 +62,7 @@ where
     Ok(record)
 }
 
-/// This cluster. It gets its id at the first call.
+/// This cluster's name and id, with which its backups are tagged. The id is created at the first call.
 pub fn owner(context: &Context) -> anyhow::Result<Owner> {
     let new = random_id()?;
     let Repository { cluster: id, .. } = change_if_quorate(context, keys::REPOSITORY, |record: &mut Repository| {
@@ -66,7 +70,8 @@ pub fn owner(context: &Context) -> anyhow::Result<Owner> {
             record.cluster.clone_from(&new);
         }
     })?;
-    Ok(Owner { name: context.cluster()?.client.status()?.cluster, id })
+    let name = context.cluster()?.client.status()?.cluster;
+    Ok(Owner { name, id })
 }
 
 /// The record of the guest that has the volumes with these ids. A new guest of an old name gets a new id.

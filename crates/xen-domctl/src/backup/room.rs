@@ -1,4 +1,5 @@
-//! Refuses a backup whose file would fill its file system. That is often the host's own, because a share is not mounted.
+//! Refuses a backup to a file if it would fill the file system. A common cause is a backup share that is not mounted,
+//! so that the file would fill the host's own disk.
 
 use std::fs::File;
 
@@ -10,13 +11,16 @@ use nix::sys::statfs::{EXT4_SUPER_MAGIC, MSDOS_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUP
 /// A file system that may compress is filled only up to this many free bytes.
 const RESERVE: u64 = 64 << 20;
 
+/// What is known about the free space for one backup file, and what is still to be checked while it is written.
 pub enum Room {
-    /// The first bytes, until they tell the size. Only they do so for the backup of another host.
+    /// The backup's size is not known yet, as when it comes from another host. These are its first bytes, which are
+    /// collected until they have the table of contents.
     Unknown(Vec<u8>),
-    /// These bytes are still to come. Another backup may take their room.
+    /// This many bytes are still to come. They are checked again and again, because another backup may take their room.
     Needed(u64),
-    /// The file system may compress, and the file fits only then.
+    /// The file may fit only if the file system compresses it. Only [`RESERVE`] is checked.
     Tight,
+    /// Nothing is checked.
     Enough,
 }
 

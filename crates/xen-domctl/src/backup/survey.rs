@@ -1,4 +1,5 @@
-//! Collects what the cluster, xl and vg-tool know about a domain's disks.
+//! Collects what the cluster, xl and vg-tool know about a domain's disks, as a [`Survey`], and returns the [`Plan`] of
+//! a backup that follows from it.
 
 use std::ops::Range;
 use std::path::Path;
@@ -17,7 +18,8 @@ use crate::context::Context;
 use crate::making::hosts::Pv;
 use crate::names::file_of;
 
-/// Keeps a stopped domain from starting on this host. Its active volumes do that for the other hosts.
+/// Takes the guard of a stopped domain, so that it cannot start on this host, and makes the plan under that guard. The
+/// caller activates the volumes, which keeps the domain from starting on other hosts.
 pub fn hold_stopped(context: &Context, name: &str, given: Option<&Path>) -> anyhow::Result<(Guard, Plan)> {
     let guard = RunDir::open()?.guard(name)?;
     let plan = plan(context, name, given)?;
@@ -28,12 +30,12 @@ pub fn hold_stopped(context: &Context, name: &str, given: Option<&Path>) -> anyh
     }
 }
 
-/// `given` is the domain file that the user has named.
+/// Plans the backup of the domain `name`. `given` is the domain file that the user has named.
 pub fn plan(context: &Context, name: &str, given: Option<&Path>) -> anyhow::Result<Plan> {
     let run = RunDir::open()?;
     let mut cluster = context.cluster()?;
     // A possibly stale read lets local volumes be backed up without quorum. The copies are checked later.
-    let (_, entry) = cluster.client.get(&keys::copies(name), true)?;
+    let entry = cluster.last_seen_key(&keys::copies(name))?;
     let entry = entry.as_ref().map(Entry::read).transpose().map_err(anyhow::Error::msg)?;
     let is_running = runs_here(context, &run, &mut cluster, name)?;
     let note = if is_running { run.read(name)? } else { None };
@@ -68,7 +70,7 @@ fn domain_file(run: &RunDir, cluster: &mut Cluster, name: &str, given: Option<&P
         Some(path) => read_bounded(path).map(|bytes| decode(&bytes)).with_context(|| path.display().to_string()),
         None => Ok(String::new()),
     };
-    let enrolled = cluster.enrolment(name, true)?.map(|enrolled| enrolled.value.file).unwrap_or_default();
+    let enrolled = cluster.last_seen_enrolment(name)?.map(|enrolled| enrolled.value.file).unwrap_or_default();
     let texts = [read(given)?, enrolled, read(file_of(name).as_deref())?, read(Some(&run.config(name)))?];
     let text = texts.into_iter().find(|text| !text.is_empty());
     Ok(text.ok_or_else(|| No(format!("{name}: no such domain: name its file with --file")))?)

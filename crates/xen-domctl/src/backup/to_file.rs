@@ -1,4 +1,5 @@
-//! A backup to a file, a pipe or a volume. A thread writes, so that an output which hangs holds no snapshot.
+//! Writes a backup as one stream, to a file, a pipe or a volume. A separate thread does the writing. So if the output
+//! hangs, the backup can still be called off and remove its snapshots.
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Write};
@@ -25,14 +26,15 @@ use crate::context::Context;
 const MAX_QUEUED_PIECES: usize = 4;
 
 pub(super) fn back_up(work: &Work<'_>, order: Order<'_>, mut output: Output<'_>) -> anyhow::Result<()> {
-    Lock::take(work, order.name, false)?;
+    let is_nightly = false;
+    Lock::take(work, order.name, is_nightly)?;
     let held = Held::new(work, order, &Settings::default())?;
     let volumes = &held.contents.volumes;
     output.check_room(&held.contents)?;
     let frozen = held.freeze(work, order, &Settings::default())?;
     let read = |volume: usize, offset, length| {
         if offset == 0 {
-            log(format_args!("{}: {} MiB", volumes[volume].copies[0], volumes[volume].bytes >> 20));
+            log(format_args!("{}: {} MiB", volumes[volume].source_volume(), volumes[volume].bytes >> 20));
         }
         Ok(frozen.read(volume, offset, length)?.to_vec())
     };
@@ -40,7 +42,7 @@ pub(super) fn back_up(work: &Work<'_>, order: Order<'_>, mut output: Output<'_>)
     output.finish(order.name, held.contents.time)
 }
 
-/// For `xen-domctl snapshot`.
+/// For `xen-domctl snapshot`: writes a backup of the domain to the open volume `device`.
 pub fn to_device(context: &Context, name: &str, device: File) -> anyhow::Result<()> {
     Work::run(context, |work| {
         let output = Output::start(work, Path::new("its volume"), Finish::Sync, || Ok(device))?;
@@ -56,12 +58,13 @@ enum Finish {
     Close,
 }
 
+/// The destination of a backup stream, and the channels to the thread that writes to it.
 pub struct Output<'a> {
     work: &'a Work<'a>,
     path: PathBuf,
-    /// The name of a plain file until it is complete and synced.
+    /// For a regular file, the temporary path that it has until it is complete and synced.
     part: Option<PathBuf>,
-    /// `None` ends the output.
+    /// The bytes for the thread to write. `None` ends the output.
     pieces: Sender<Option<Vec<u8>>>,
     /// The thread answers when the output is open, and after each item of `pieces`.
     written: Receiver<io::Result<()>>,
@@ -70,6 +73,7 @@ pub struct Output<'a> {
 }
 
 impl<'a> Output<'a> {
+    /// Opens the path that the user has typed. `-` is standard output.
     pub fn open(work: &'a Work<'a>, typed: &Path) -> anyhow::Result<Self> {
         let path = typed.to_owned();
         match fs::metadata(typed).map(|it| it.file_type()) {
@@ -122,13 +126,16 @@ impl<'a> Output<'a> {
     /// Only a file counts as the domain's last backup: nobody knows whether the reader of a pipe keeps it.
     pub fn finish(mut self, name: &str, time: u64) -> anyhow::Result<()> {
         self.send(None, 0)?;
-        let Some((part, folder)) = self.part.as_ref().zip(self.path.parent()) else { return Ok(()) };
+        let Some(part) = &self.part else { return Ok(()) };
+        let Some(folder) = self.path.parent() else { return Ok(()) };
         fs::rename(part, &self.path).with_context(|| self.failure())?;
         File::open(folder).and_then(|folder| folder.sync_all()).with_context(|| self.failure())?;
-        records::note_backup(self.work.context, name, time, None, false);
+        let is_nightly = false;
+        records::note_backup(self.work.context, name, time, None, is_nightly);
         Ok(())
     }
 
+    /// Gives the thread a piece, and waits until at most `ahead` pieces are unwritten.
     fn send(&mut self, piece: Option<Vec<u8>>, ahead: usize) -> anyhow::Result<()> {
         // If the thread has ended, its error is among the answers.
         let is_sent = self.pieces.send(piece).is_ok();

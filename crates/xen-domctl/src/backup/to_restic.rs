@@ -1,4 +1,6 @@
-//! A backup into restic: the pieces are hashed first, and restic then reads those that its last backup does not have.
+//! Backs a domain up into a restic repository. Each MiB of a volume, called a piece, is hashed first. Then the pieces
+//! are shown to restic as files in a FUSE mount, named by their hashes. restic reads only the files that the guest's
+//! last backup does not have.
 
 use std::collections::VecDeque;
 use std::os::fd::AsFd;
@@ -65,8 +67,10 @@ pub(super) fn back_up(work: &Work<'_>, order: Order<'_>) -> anyhow::Result<()> {
     let record = records::identify(context, name, &held.plan.ids)?;
     catalog.last_serial = catalog.last_serial.max(record.restic.map_or(0, |last| last.serial));
     let guest = record.guest.clone();
-    let parent = catalog.of_guest(&guest).next_back().and_then(|parent| Some((parent, index_of(&restic, parent)?)));
-    let (parent, former) = parent.unzip();
+    // The guest's last backup is the base of this one, if its index can be read.
+    let newest = catalog.of_guest(&guest).next_back();
+    let former = newest.and_then(|newest| index_of(&restic, newest));
+    let parent = if former.is_some() { newest } else { None };
 
     let mark = random_id()?;
     let trackers: Vec<_> =
@@ -104,6 +108,7 @@ pub fn lock_repository(work: &Work<'_>, purpose: Purpose) -> anyhow::Result<Clus
         .context("the repository stays locked")
 }
 
+/// The table of contents and the hashes of the backup `parent`. `None`: they cannot be read, which is logged.
 fn index_of(restic: &Restic<'_>, parent: &Stored) -> Option<Index> {
     let read = restic.dump(&parent.id, INDEX).and_then(|mut job| Index::read(&mut job));
     if let Err(error) = &read {
@@ -115,19 +120,25 @@ fn index_of(restic: &Restic<'_>, parent: &Stored) -> Option<Index> {
     read.ok()
 }
 
+/// One backup, after its snapshots are taken.
 struct Run<'a> {
     work: &'a Work<'a>,
     restic: &'a Restic<'a>,
     frozen: &'a Frozen<'a>,
     catalog: &'a Catalog,
+    /// The guest's last backup.
     parent: Option<&'a Stored>,
     owner: Owner,
+    /// The cluster's record of this guest's backups.
     record: Backup,
     order: Order<'a>,
+    /// A random name for the moment of this backup.
     mark: String,
 }
 
 impl Run<'_> {
+    /// Stores the backup. If a map of changes proves wrong, tries again and reads everything. `former` is the index of
+    /// the last backup.
     fn save(&mut self, cluster: &mut Cluster, former: Index, trackers: &[Option<Tracker>]) -> anyhow::Result<()> {
         let chain = former.contents.chain.clone().unwrap_or_default();
         let last = self.parent.map_or(0, Stored::serial);
@@ -310,9 +321,9 @@ impl Run<'_> {
         let wanted = &index.hashes[volume][number];
         self.frozen.read(volume, offset, length)?.clone_into(into);
         if !matches(into, wanted) {
-            let legs = WholeMirror::of(self.work.context, &part.id).and_then(|mirror| mirror.read((offset, length)));
+            let legs = WholeMirror::of(self.work.context, &part.id).and_then(|mirror| mirror.read(offset, length));
             let right = legs.into_iter().flatten().find(|piece| matches(piece, wanted));
-            *into = right.ok_or_else(|| Unexplained(part.saved.copies[0].clone(), number))?;
+            *into = right.ok_or_else(|| Unexplained { volume: part.saved.source_volume().clone(), number })?;
         }
         Ok(())
     }

@@ -1,5 +1,7 @@
-//! Undoes the steps of a backup or a restore. A second process, the guardian, is told each step beforehand, and undoes
-//! them if the first one is killed.
+//! Cleans up after a backup or a restore: removes its snapshots, unpauses its guest, and so on. Each cleanup [`Step`]
+//! is registered before the action that needs it.
+//!
+//! The steps are also sent to a second process, the guardian. If this process is killed, the guardian runs them.
 
 use std::cell::{OnceCell, RefCell};
 use std::ffi::OsString;
@@ -27,18 +29,22 @@ use crate::volume::{Active, CLOSE_TIMEOUT};
 /// The name under which this program is the guardian.
 pub const GUARDIAN: &str = "domu-undo";
 
-/// Each must also work if what it undoes has never happened.
+/// One cleanup action. Each must also work if what it undoes has never happened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
+    /// Unpause the domain of this name.
     Unpause(String),
     Deactivate(Volume),
+    /// Remove the volumes that have this tag.
     RemoveTagged(String),
     RemoveFile(OsString),
     RemoveFolder(PathBuf),
+    /// Remove the volumes and the file of a new domain.
     Unmake(Making),
     Unmount(PathBuf),
+    /// Kill the process group with this id.
     KillGroup(u32),
-    /// The administrator's command, and the domain.
+    /// Run the administrator's hook with the argument `after`. The fields are the hook and the domain's name.
     HookAfter(String, String),
 }
 
@@ -65,9 +71,10 @@ impl Step {
     }
 }
 
+/// The process that runs the steps if this process is killed.
 struct Guardian {
     process: Child,
-    /// Each line has all open steps.
+    /// The guardian's standard input. Each line has all pending steps, as JSON.
     steps: PipeWriter,
     /// The guardian never reads this socket, so the descriptors in it stay open until the guardian ends.
     held: UnixStream,
@@ -81,6 +88,7 @@ impl Drop for Guardian {
     }
 }
 
+/// The pending cleanup steps of one backup or restore.
 pub struct Undo<'a> {
     context: &'a Context,
     steps: RefCell<Vec<Step>>,
@@ -112,7 +120,7 @@ impl<'a> Undo<'a> {
         nines_sys::fds::send(&self.guardian()?.held, files)
     }
 
-    /// Drops the steps for which `is_kept` holds: what they would undo stays.
+    /// Drops the steps for which `is_kept` holds, without running them. So what they would undo stays.
     pub fn keep(&self, is_kept: impl Fn(&Step) -> bool) {
         self.steps.borrow_mut().retain(|step| !is_kept(step));
         self.tell_guardian();

@@ -1,4 +1,5 @@
-//! One backup or restore: it notices a signal or a command that waits for it, and undoes its steps at the end.
+//! The frame around one backup or restore, a [`Work`]. It tells long-running code when to stop, which is after a signal
+//! or when another command waits for one of its locks. At the end it runs the cleanup steps and frees the locks.
 
 use std::cell::{Cell, RefCell};
 use std::io::{IsTerminal, Write, stderr};
@@ -23,13 +24,17 @@ pub struct CalledOff;
 pub struct Work<'a> {
     pub context: &'a Context,
     pub undo: Undo<'a>,
+    /// The locks of the domain's backup, once they are taken.
     pub lock: RefCell<Option<Lock>>,
+    /// The repository's lock, if this work has to watch it.
     pub repository: RefCell<Option<RepositoryLock>>,
+    /// When the locks were last checked for waiting commands.
     last_poll: Cell<Instant>,
     is_called_off: Cell<bool>,
 }
 
 impl<'a> Work<'a> {
+    /// Runs `job`, and then its cleanup steps, whether it has worked or not.
     pub fn run<T>(context: &'a Context, job: impl FnOnce(&Self) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let work = Self {
             context,
@@ -54,7 +59,7 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Anything that takes long calls this several times a second.
+    /// Fails with [`CalledOff`] if the work has to end. Anything that takes long calls this several times a second.
     pub fn check(&self) -> anyhow::Result<()> {
         ensure!(!self.is_called_off.get() && !self.context.is_interrupted(), CalledOff);
         if self.last_poll.get().elapsed() < LOCK_POLL_INTERVAL {
@@ -101,8 +106,12 @@ pub fn path_of(volume: &Volume) -> PathBuf {
     Path::new("/dev").join(volume.to_string())
 }
 
-pub fn open(volume: &Volume, write: bool) -> anyhow::Result<Disk> {
-    Disk::open(&path_of(volume), write, false).with_context(|| volume.to_string())
+pub fn open_to_read(volume: &Volume) -> anyhow::Result<Disk> {
+    crate::volume::open_to_read(&path_of(volume)).with_context(|| volume.to_string())
+}
+
+pub fn open_to_write(volume: &Volume) -> anyhow::Result<Disk> {
+    crate::volume::open_to_write(&path_of(volume)).with_context(|| volume.to_string())
 }
 
 /// On a terminal, shows how far the work has come in a volume. The next message replaces the line.

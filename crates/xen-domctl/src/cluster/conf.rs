@@ -17,7 +17,10 @@ pub fn key(given: Option<PathBuf>, conf: Option<PathBuf>) -> anyhow::Result<Key>
 
 fn key_file(given: Option<PathBuf>, conf: Option<PathBuf>) -> anyhow::Result<PathBuf> {
     // With --key, a host needs no cluster.conf.
-    given.map_or_else(|| file::key(&conf.unwrap_or_else(file::path)), Ok)
+    if let Some(path) = given {
+        return Ok(path);
+    }
+    file::key(&conf.unwrap_or_else(file::path))
 }
 
 /// Loads all valid keys. There are several while the key is being replaced.

@@ -1,4 +1,6 @@
-//! Waits until no delayed write of a failed host can reach a domain's volumes: see [`transport::late_writes`].
+//! Protects a starting domain from the delayed writes of the host that ran it before. Such a write could overwrite
+//! newer data. So a start waits until the storage hosts refuse the fenced host, and until they have finished the
+//! requests that they had received. See [`transport::late_writes`].
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -21,7 +23,7 @@ pub fn wait_for_denials(cluster: &mut Cluster, record: &Record) -> Result<HashMa
     let until = Instant::now() + DENIAL_TIMEOUT;
     let mut mirrors = Vec::new();
     for single in &record.singles {
-        let (_, entry) = cluster.client.get(&format!("{}{}", keys::MIRRORS, single.id), true)?;
+        let entry = cluster.last_seen_key(&format!("{}{}", keys::MIRRORS, single.id))?;
         if let Some(Ok(mirror)) = entry.as_ref().and_then(Stored::read) {
             mirrors.push(mirror);
         }
@@ -37,10 +39,14 @@ pub fn wait_for_denials(cluster: &mut Cluster, record: &Record) -> Result<HashMa
     loop {
         let (revision, entries) = cluster.client.keys(keys::DENIALS, true)?;
         let status = cluster.client.status()?;
-        let is_old = |id| record.copy(id).is_some_and(|copy| copy.state.is_stale());
-        let needed = record.places().filter(|(id, _, exports)| !exports.is_empty() && !is_old(*id));
-        let hindrance = |(id, home, exports)| Some((volume(id), denials::hindrance(&status, &entries, home, exports)?));
-        let volumes: HashMap<_, _> = needed.filter_map(hindrance).collect();
+        let is_stale = |id| record.copy(id).is_some_and(|copy| copy.state.is_stale());
+        let needed = record.places().filter(|(id, _, exports)| !exports.is_empty() && !is_stale(*id));
+        let mut volumes = HashMap::new();
+        for (id, home, exports) in needed {
+            if let Some(why) = denials::hindrance(&status, &entries, home, exports) {
+                volumes.insert(volume(id), why);
+            }
+        }
         let left = until.saturating_duration_since(Instant::now());
         if volumes.is_empty() || left.is_zero() {
             return Ok(volumes);

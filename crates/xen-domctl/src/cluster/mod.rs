@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use nines_cli::No;
-use nines_proto::ctl::{Client, ClientError, ErrorKind, LockHolder, Mode, Request, Value, utc};
+use nines_proto::ctl::{Client, ClientError, ErrorKind, KeyEntry, LockHolder, Mode, Request, Value, utc};
 use nines_proto::records;
 use nines_proto::records::domain_lock::{held, resource};
 use xen_plan::{Exposure, Situation};
@@ -51,6 +51,26 @@ impl Cluster {
     pub fn connect(socket: Option<PathBuf>) -> Result<Self, ClientError> {
         let client = Client::connect(socket.as_deref())?;
         Ok(Self { socket, broken: false, client })
+    }
+
+    /// Reads the present value of a key. `None`: there is no such key.
+    ///
+    /// # Errors
+    /// The cluster has no majority.
+    pub fn current_key(&mut self, key: &str) -> Result<Option<KeyEntry>, ClientError> {
+        let may_be_stale = false;
+        let (_revision, entry) = self.client.get(key, may_be_stale)?;
+        Ok(entry)
+    }
+
+    /// Reads a key as this host has last seen it, which needs no majority. `None`: there is no such key.
+    ///
+    /// # Errors
+    /// cluster-join does not answer.
+    pub fn last_seen_key(&mut self, key: &str) -> Result<Option<KeyEntry>, ClientError> {
+        let may_be_stale = true;
+        let (_revision, entry) = self.client.get(key, may_be_stale)?;
+        Ok(entry)
     }
 
     /// Reads what this host knows of the cluster's domains. This needs no majority.
@@ -196,15 +216,16 @@ impl Cluster {
 
     /// Withdraws an offer of the domain's lock. [`Ownership::NotOurs`]: the other host has accepted the offer.
     pub fn retract(&mut self, domain: &str, offer: u64) -> Ownership {
-        self.settle(domain, Request::Retract { resource: resource(domain), offer })
+        self.resolve_offer(domain, Request::Retract { resource: resource(domain), offer })
     }
 
     /// Accepts an offer of the domain's lock to this host. [`Ownership::NotOurs`]: the offer was withdrawn.
     pub fn accept(&mut self, domain: &str, offer: u64) -> Ownership {
-        self.settle(domain, Request::Accept { resource: resource(domain), offer })
+        self.resolve_offer(domain, Request::Accept { resource: resource(domain), offer })
     }
 
-    fn settle(&mut self, domain: &str, request: Request) -> Ownership {
+    /// Sends a request to withdraw or accept an offer, and finds out who has the lock afterwards.
+    fn resolve_offer(&mut self, domain: &str, request: Request) -> Ownership {
         let offer = match &request {
             Request::Retract { offer, .. } => Some(*offer),
             _ => None,

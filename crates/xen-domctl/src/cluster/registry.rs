@@ -1,5 +1,8 @@
-//! Reads and writes each domain's [`Registration`]. The volumes listed there belong to the domain only while some host
-//! holds the domain's lock or the domain is saved. So old entries need no cleanup.
+//! The registry: a key for each domain, with the volumes, the UUID and the NICs of its last start (a [`Registration`]).
+//! A start checks it, so that two running domains never write to the same volume.
+//!
+//! The volumes listed there belong to the domain only while some host holds the domain's lock or the domain is saved.
+//! So old entries need no cleanup.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,16 +23,20 @@ pub const AOE: &str = "/dev/etherd/";
 /// Builds the registry entry of a domain that uses these volumes.
 #[must_use]
 pub fn entry_of(domain: &Domain, volumes: Vec<Use>) -> Registration {
-    let disk =
-        |disk: &Disk| Some((disk.path().filter(|path| path.starts_with(AOE))?.display().to_string(), disk.access));
+    let aoe_disk = |disk: &Disk| {
+        let path = disk.path().filter(|path| path.starts_with(AOE))?;
+        Some((path.display().to_string(), disk.access))
+    };
     let nic = |vif: &String| {
         let value = |key| vif.split(',').find_map(|part| part.trim().strip_prefix(key)).map(str::trim);
-        Some((value("mac=")?.to_ascii_lowercase(), value("bridge=").unwrap_or_default().to_owned()))
+        let mac = value("mac=")?.to_ascii_lowercase();
+        let bridge = value("bridge=").unwrap_or_default().to_owned();
+        Some((mac, bridge))
     };
     Registration {
         uuid: domain.uuid().unwrap_or_default(),
         volumes,
-        disks: domain.disks.iter().filter_map(disk).collect(),
+        disks: domain.disks.iter().filter_map(aoe_disk).collect(),
         cards: domain.vifs().iter().filter_map(nic).collect(),
         memory: domain.number("memory"),
     }
@@ -48,7 +55,7 @@ impl Cluster {
     /// The cluster has no majority.
     pub fn registered(&mut self, domain: &str) -> anyhow::Result<Keyed<Registration>> {
         let key = keys::registry(domain);
-        let (_, Some(entry)) = self.client.get(&key, false).map_err(|error| about(&key, error))? else {
+        let Some(entry) = self.current_key(&key).map_err(|error| about(&key, error))? else {
             return Ok(Keyed::default());
         };
         let value = serde_json::from_str(&entry.value)
@@ -130,8 +137,10 @@ impl Cluster {
             }
         }
         for held in self.domains()?.into_iter().filter(|held| held.domain != domain) {
-            let other =
-                records.remove(&held.domain).map(|other| other.value).or_else(|| unknown(&held)).unwrap_or_default();
+            let other = match records.remove(&held.domain) {
+                Some(other) => other.value,
+                None => unknown(&held).unwrap_or_default(),
+            };
             if let Some(why) = conflict(record, &other) {
                 let owner = &held.domain;
                 let since = utc(held.holder.since);

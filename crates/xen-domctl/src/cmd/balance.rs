@@ -1,4 +1,6 @@
-//! `xen-domctl balance`: moves the enrolled domains that would be better placed on another host, and their data.
+//! `xen-domctl balance`: moves the enrolled domains that would be better placed on another host. With `--data` it first
+//! moves copies of volumes, until the hosts' disks are about equally full. The crate `xen_plan` chooses the moves, and
+//! this file shows and orders them.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -28,7 +30,8 @@ pub fn balance(context: &Context, data: bool, dry_run: bool, json: bool) -> anyh
         transfers = situation.spread();
     }
     let proposals = situation.balance();
-    show(data.then_some(&transfers), &proposals, json)?;
+    let shown_transfers = if data { Some(&transfers) } else { None };
+    show(shown_transfers, &proposals, json)?;
     if !data && !json && !situation.spread().is_empty() {
         log(format_args!("the hosts' disks are not equally full; --data moves copies too"));
     }
@@ -40,12 +43,13 @@ pub fn balance(context: &Context, data: bool, dry_run: bool, json: bool) -> anyh
         move_copy(context, &situation, transfer)?;
     }
     for proposal in &proposals {
-        history::typed(context, &proposal.domain);
+        history::record_command(context, &proposal.domain);
         move_domain(&mut cluster, proposal)?;
     }
     Ok(Exit::Ok)
 }
 
+/// Prints the planned moves of copies and of domains. `transfers` is `None` without `--data`.
 fn show(transfers: Option<&Vec<Transfer>>, proposals: &[Proposal], json: bool) -> anyhow::Result<()> {
     let mut out = nines_cli::stdout();
     if json {

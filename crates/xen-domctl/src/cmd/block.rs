@@ -18,7 +18,13 @@ use crate::guest_md;
 use crate::running::Running;
 use crate::unfinished::{self, Work, conclude};
 use crate::volume::use_own_names;
-use crate::volume::{Active, Surveyed, uses};
+use crate::volume::{Active, VolumeDisk, uses};
+
+/// The volume of a disk that is being attached.
+struct NewVolume {
+    used: Use,
+    is_clustered: bool,
+}
 
 /// Attaches a disk to a running domain. `words` are the parts of its specification, as xl and xm take them.
 pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Result<Exit> {
@@ -32,24 +38,26 @@ pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Resul
     xen_host::disk::vdev::check_beside(&disk.vdev, others).map_err(|why| No(format!("{name}: {why}")))?;
 
     let mut new = with_only(&running.domain, disk);
-    let surveyed = context.vg_tool.survey(&new)?;
-    use_own_names(&mut new, &surveyed);
-    let volume = uses(&new, &surveyed).pop().zip(surveyed.first());
-    if let Some((used, Surveyed { on, .. })) = &volume {
+    let volume_disks = context.vg_tool.volume_disks(&new)?;
+    use_own_names(&mut new, &volume_disks);
+    let mut volume = None;
+    if let Some(used) = uses(&new, &volume_disks).pop()
+        && let Some(VolumeDisk { lv, .. }) = volume_disks.first()
+    {
         if running.cluster.registered(&name)?.value.volumes.iter().any(|own| own.id == used.id) {
             let hint = "xen-domctl heal attaches a stale copy of its data";
             return Err(No(format!("{name}: {} is one of its volumes already; {hint}", used.volume)).into());
         }
-        guest_md::admit_one(&mut running.cluster, &name, used)?;
-        if on.open && used.access == Access::Write {
+        guest_md::admit_one(&mut running.cluster, &name, &used)?;
+        if lv.open && used.access == Access::Write {
             return Err(No(format!("{name}: {} is in use on this host", used.volume)).into());
         }
+        volume = Some(NewVolume { used, is_clustered: lv.clustered });
     }
 
     let disk = new.disks.remove(0);
     Work::Disk { specification: disk.specification.clone() }.begin(&running.run, &name)?;
-    let volume = volume.map(|(used, surveyed)| (used, surveyed.on.clustered));
-    if let Err(error) = give(context, &mut running, disk, volume) {
+    if let Err(error) = prepare_and_attach(context, &mut running, disk, volume) {
         let failed = Err(error.context(format!("{name}: cannot attach the disk")));
         conclude(context, &running.run, &name, &running.guard, failed)?;
     }
@@ -58,18 +66,23 @@ pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Resul
     Ok(Exit::Ok)
 }
 
-/// Prepares the disk and gives it to the guest. `volume` is the disk's volume, if any, and whether it is clustered.
-fn give(context: &Context, running: &mut Running, disk: Disk, volume: Option<(Use, bool)>) -> anyhow::Result<()> {
+/// Prepares the disk and gives it to the guest. `volume` is the disk's volume, if it is on one.
+fn prepare_and_attach(
+    context: &Context,
+    running: &mut Running,
+    disk: Disk,
+    volume: Option<NewVolume>,
+) -> anyhow::Result<()> {
     let name = running.name.clone();
     let specification = disk.specification.clone();
-    if let Some((used, _)) = &volume {
+    if let Some(NewVolume { used, .. }) = &volume {
         let mut record = running.cluster.registered(&name)?.value;
         record.volumes.push(used.clone());
         running.cluster.claim(&name, &record, |_| None)?;
     }
     running.domain.push_disk(disk);
     running.write_note()?;
-    if let Some((used, is_clustered)) = volume {
+    if let Some(NewVolume { used, is_clustered }) = volume {
         context.vg_tool.set(&used, Active::Exclusive, None)?;
         context.vg_tool.check_active(std::slice::from_ref(&used))?;
         wait_for_late_writes(std::slice::from_ref(&used))?;
@@ -86,7 +99,7 @@ fn give(context: &Context, running: &mut Running, disk: Disk, volume: Option<(Us
 }
 
 pub fn detach(context: &Context, typed: &str, vdev: &str, force: bool) -> anyhow::Result<Exit> {
-    let mut running = if force { context.running(typed)? } else { context.answering(typed)? };
+    let mut running = if force { context.running(typed)? } else { context.running_unpaused(typed)? };
     let disk = disk_of(&running.domain, vdev)?;
     let id = running.id();
     let Running { run, name, guard, cluster, domain, .. } = &mut running;
@@ -124,8 +137,8 @@ pub fn change_cd(context: &Context, typed: &str, vdev: &str, medium: Option<&Pat
     let specification = format!("vdev={},access=r,devtype=cdrom,target={}", former.vdev, target.unwrap_or_default());
     let disk = Disk::parse(&specification).map_err(|why| anyhow!("{name}: {why}"))?;
     let both = Domain { disks: vec![former.clone(), disk.clone()], ..running.domain.clone() };
-    if let Some(Surveyed { on, .. }) = context.vg_tool.survey(&both)?.first() {
-        return Err(No(format!("{name}: {} is a volume: use block-attach and block-detach", on.volume)).into());
+    if let Some(VolumeDisk { lv, .. }) = context.vg_tool.volume_disks(&both)?.first() {
+        return Err(No(format!("{name}: {} is a volume: use block-attach and block-detach", lv.volume)).into());
     }
 
     let arguments = match target {

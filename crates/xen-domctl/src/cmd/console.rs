@@ -1,4 +1,5 @@
-//! `xen-domctl console` and `consoles`.
+//! `xen-domctl console` attaches the terminal to a guest's console, and `consoles` lists the consoles of this host's
+//! guests.
 
 use std::io::Write;
 use std::process::{Command, Stdio};

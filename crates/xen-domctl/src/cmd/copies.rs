@@ -11,6 +11,7 @@ use crate::context::Context;
 
 pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Result<Exit> {
     let mut client = context.cluster()?.client;
+    // `broken` has a message for each record that cannot be read.
     let (entries, broken) = entries(&mut client)?;
     for why in &broken {
         log(format_args!("{why}"));

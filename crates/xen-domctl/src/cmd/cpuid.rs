@@ -1,4 +1,5 @@
-//! `xen-domctl cpuid`: compares the hosts' CPUs, and prints a `cpuid` line that hides the differences.
+//! `xen-domctl cpuid`: compares the hosts' CPUs. A guest can only migrate to a host that has all CPU features it has
+//! booted with. So this prints a `cpuid` line for domain files, which hides the features that some host lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -12,12 +13,13 @@ use crate::context::Context;
 
 pub fn cpuid(context: &Context, json: bool) -> anyhow::Result<Exit> {
     let situation = context.cluster()?.situation()?;
+    // `hide` has the features to hide, and `tied` the domains that cannot move to every host now.
     let level = situation.level();
     let line = level.hide.hiding_line();
     // Every domain without a `cpuid` line is listed. It may be able to migrate now, because it has booted on the host
     // with the fewest features, but not after a boot on another host.
-    let unlevelled = situation.domains.iter().filter(|(_, enrolled)| line.is_some() && !has_cpuid(&enrolled.value));
-    let domains: BTreeSet<_> = unlevelled.map(|(name, _)| name).chain(&level.tied).map(String::as_str).collect();
+    let without_cpuid = situation.domains.iter().filter(|(_, enrolled)| line.is_some() && !has_cpuid(&enrolled.value));
+    let domains: BTreeSet<_> = without_cpuid.map(|(name, _)| name).chain(&level.tied).map(String::as_str).collect();
 
     let mut out = nines_cli::stdout();
     if json {

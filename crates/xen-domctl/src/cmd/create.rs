@@ -1,4 +1,7 @@
-//! Starts a domain. When a step fails, the steps before it are undone.
+//! `xen-domctl create`: starts a domain on this host, for a person or for xen-keeper after a failure.
+//!
+//! It takes the domain's cluster lock, so that no other host starts it too. Then it chooses and activates the volumes,
+//! and has xl build the domain. When a step fails, the steps before it are undone.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -27,7 +30,7 @@ use crate::context::Context;
 use crate::enrolled::strangers::Arrival;
 use crate::migrate::source::drain::await_bare_disks;
 use crate::names::look_up;
-use crate::volume::{Active, CLOSE_TIMEOUT, Surveyed, UNFINISHED, use_own_names, uses};
+use crate::volume::{Active, CLOSE_TIMEOUT, UNFINISHED, VolumeDisk, use_own_names, uses};
 use crate::{enrolled, guest_md, nics, unfinished, whereabouts, xendomains};
 
 /// Time between two checks whether volumes are open.
@@ -58,7 +61,7 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     // xl is asked first: if it does not answer, nothing has been changed yet.
     let identity = Identity::of(&run, &domain.name)?;
     let mut table = context.xl.list_with(&identity)?;
-    if context.kept && !identity.among(&table).is_empty() {
+    if context.is_for_keeper && !identity.among(&table).is_empty() {
         enrolled::clear_ended(context, &identity)?;
         table = context.xl.list_with(&identity)?;
     }
@@ -69,6 +72,7 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     if losses.accept_stale.is_some() {
         cluster.refuse_protected(&domain.name, "losing its newest writes")?;
     }
+    // Check that the domain leaves enough memory for the failover of the enrolled domains.
     let arrival = Arrival { name: &domain.name, host: None, memory: domain.memory() };
     let crowding = arrival.admit(context, &mut cluster)?;
 
@@ -91,7 +95,7 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     if losses.discard_saved {
         cluster.take_saved(&domain.name)?;
     } else {
-        if !context.kept {
+        if !context.is_for_keeper {
             cluster.refuse_saved(&domain.name)?;
         }
         // Either the lock is free, or this host still has it because the domain has ended by itself.
@@ -131,7 +135,7 @@ fn read_domain(context: &Context, file: &Path) -> anyhow::Result<Domain> {
     }
 
     // For a keeper, only Xen itself decides.
-    if !context.kept {
+    if !context.is_for_keeper {
         domain.check_buildable().map_err(|why| No(format!("{}: {}", domain.name, clean(&why))))?;
     }
     if is_emulated() {
@@ -152,7 +156,7 @@ pub fn create_for_keeper(context: &Context, file: &Path) -> anyhow::Result<Exit>
     match create(context, file, &Losses::default()) {
         Ok(name) => {
             let what = if was_lost(context, &name) { Happening::FailedOver } else { Happening::Started };
-            crate::history::happened(context, &name, what);
+            crate::history::record_keeper_event(context, &name, what);
             Ok(Exit::Ok)
         }
         Err(error) if error.downcast_ref::<NotBuilt>().is_some() => {
@@ -164,9 +168,10 @@ pub fn create_for_keeper(context: &Context, file: &Path) -> anyhow::Result<Exit>
     }
 }
 
+/// Whether the domain is down because its host has failed.
 fn was_lost(context: &Context, name: &str) -> bool {
     let Ok(mut cluster) = context.cluster() else { return false };
-    let Ok((_, Some(entry))) = cluster.client.get(&keys::outages(name), true) else { return false };
+    let Ok(Some(entry)) = cluster.last_seen_key(&keys::outages(name)) else { return false };
     let Ok(ledger) = serde_json::from_str::<Ledger>(&entry.value) else { return false };
     ledger.open.is_some_and(|open| open.why == Why::Host)
 }
@@ -181,7 +186,7 @@ pub fn refuse_running(table: &[Row], identity: &Identity) -> anyhow::Result<()> 
     // If xl's monitor process still runs, it is about to remove or restart the domain that has shut down.
     let is_left_over = row.is_half_moved() || (row.state.contains('s') && monitor::of(name)?.is_none());
     let why = if is_left_over {
-        format!("{name}: is here already, and not started again: {}", whereabouts::here(name, row))
+        format!("{name}: is here already, and not started again: {}", whereabouts::describe_row(name, row))
     } else {
         format!("{name}: runs here already, as {called} with id {id}")
     };
@@ -193,12 +198,12 @@ pub fn refuse_running(table: &[Row], identity: &Identity) -> anyhow::Result<()> 
 fn refuse_open(context: &Context, domain: &Domain, why: &str) -> anyhow::Result<()> {
     let polling = Polling::new(CLOSE_TIMEOUT, POLL_INTERVAL);
     loop {
-        let surveyed = context.vg_tool.survey(domain)?;
-        let written = |surveyed: &&Surveyed| surveyed.on.open && domain.disks[surveyed.disk].access == Access::Write;
-        let Some(open) = surveyed.iter().find(written) else { return Ok(()) };
+        let volume_disks = context.vg_tool.volume_disks(domain)?;
+        let written = |found: &&VolumeDisk| found.lv.open && domain.disks[found.disk].access == Access::Write;
+        let Some(open) = volume_disks.iter().find(written) else { return Ok(()) };
         if !polling.again() {
             let name = &domain.name;
-            let volume = &open.on.volume;
+            let volume = &open.lv.volume;
             return Err(No(format!("{name}: its volume {volume} is open on this host: {why}")).into());
         }
     }
@@ -213,6 +218,7 @@ struct NotBuilt(String);
 /// The steps of a start that are done so far, so that they can be undone.
 struct Started<'a> {
     guard: &'a Guard,
+    /// The volumes that may have been activated.
     active: Vec<Use>,
     /// xl was killed while it built the domain, and may have left an incomplete domain.
     halfway: bool,
@@ -230,7 +236,7 @@ impl Started<'_> {
         let stop = context.signals.as_fd();
         let mut twin = None;
         let claimed = enrolled::twin::claim(cluster, run, &domain.name)?;
-        if let Some((id, former)) = claimed
+        if let Some(enrolled::twin::Claimed { id, domain: former }) = claimed
             && losses.accept_stale.is_none()
         {
             *domain = former;
@@ -243,17 +249,17 @@ impl Started<'_> {
             None => HashMap::new(),
         };
         let recorded = copies.as_ref().map_or(&[][..], |entry| &entry.record.copies);
-        let (surveyed, removed) = context.vg_tool.survey_degraded(domain, recorded)?;
-        if let Some(Surveyed { on, .. }) = surveyed.iter().find(|disk| disk.on.tags.iter().any(|tag| tag == UNFINISHED))
-        {
+        let (volume_disks, removed) = context.vg_tool.volume_disks_degraded(domain, recorded)?;
+        let is_half_restored = |disk: &&VolumeDisk| disk.lv.tags.iter().any(|tag| tag == UNFINISHED);
+        if let Some(VolumeDisk { lv, .. }) = volume_disks.iter().find(is_half_restored) {
             let name = &domain.name;
-            let volume = &on.volume;
+            let volume = &lv.volume;
             return Err(
                 No(format!("{name}: a rollback or restore of {volume} is unfinished: repeat that command")).into()
             );
         }
-        use_own_names(domain, &surveyed);
-        let volumes = uses(domain, &surveyed);
+        use_own_names(domain, &volume_disks);
+        let volumes = uses(domain, &volume_disks);
         self.clear_former(context, &domain.name, run, &volumes)?;
 
         enrolled::admit(context, cluster, &domain.name)?;
@@ -274,12 +280,12 @@ impl Started<'_> {
             if held.holder.node != node {
                 return None;
             }
-            let domain = run.read(&held.domain).ok()??;
+            let Ok(Some(domain)) = run.read(&held.domain) else { return None };
             let volumes = context.vg_tool.uses(&domain).unwrap_or_default();
             Some(registry::entry_of(&domain, volumes))
         };
         cluster.claim(&domain.name, &record, noted)?;
-        guest_md::admit(cluster, domain, &surveyed, copies.as_mut())?;
+        guest_md::admit(cluster, domain, &volume_disks, copies.as_mut())?;
 
         run.unmark(&domain.name, Mark::Paused)?;
         run.unmark(&domain.name, Mark::Hung)?;
@@ -288,19 +294,13 @@ impl Started<'_> {
             crate::gates::remove_closed_gates(&context.vg_tool, &volumes)?;
         }
         let record = copies.as_ref().map(|entry| &entry.record);
-        self.activate(context, (&volumes, &surveyed), record, losses.accept_stale.as_deref(), &mut missing)?;
+        self.activate(context, &volumes, &volume_disks, record, losses.accept_stale.as_deref(), &mut missing)?;
         let present: Vec<_> = volumes.into_iter().filter(|used| !missing.contains_key(&used.id)).collect();
         context.vg_tool.check_active(&present)?;
         wait_for_late_writes(&present)?;
         if let Some(entry) = copies {
-            guest_md::settle(
-                &context.vg_tool,
-                cluster,
-                domain,
-                (&surveyed, &removed),
-                &missing,
-                (entry, losses.accept_stale.as_deref()),
-            )?;
+            let found = guest_md::FoundVolumes { volume_disks: &volume_disks, removed: &removed, missing: &missing };
+            guest_md::choose_copies(&context.vg_tool, cluster, domain, found, entry, losses.accept_stale.as_deref())?;
         }
 
         let config = run.write(&domain.name, &domain.to_xl())?;
@@ -325,7 +325,8 @@ impl Started<'_> {
     fn activate(
         &mut self,
         context: &Context,
-        (volumes, surveyed): (&[Use], &[Surveyed]),
+        volumes: &[Use],
+        volume_disks: &[VolumeDisk],
         record: Option<&Record>,
         stale: Option<&str>,
         missing: &mut HashMap<String, String>,
@@ -333,16 +334,16 @@ impl Started<'_> {
         // Shared volumes are used even if their storage host has not yet denied access to a fenced host.
         missing.retain(|id, _| volumes.iter().any(|used| used.id == *id && used.access == Access::Write));
         for used in volumes {
-            let Some(Surveyed { on, .. }) = surveyed.iter().find(|surveyed| surveyed.on.id == used.id) else {
+            let Some(VolumeDisk { lv, .. }) = volume_disks.iter().find(|found| found.lv.id == used.id) else {
                 continue;
             };
-            let may_be_copy = record.is_some() && used.access == Access::Write && on.clustered;
-            if may_be_copy && on.lacks_disk && !on.active {
+            let may_be_copy = record.is_some() && used.access == Access::Write && lv.clustered;
+            if may_be_copy && lv.lacks_disk && !lv.active {
                 missing.insert(used.id.clone(), "one of its disks is missing on this host".to_owned());
             }
             if missing.contains_key(&used.id) {
                 // The volume may still be active after a crash. Deactivate it, or vg-keeper assumes the guest uses it.
-                if on.active {
+                if lv.active {
                     context.vg_tool.set_all(std::slice::from_ref(used), Active::No, CLOSE_TIMEOUT)?;
                 }
                 continue;
@@ -355,7 +356,7 @@ impl Started<'_> {
             let stop = Some(context.signals.as_fd());
             let is_half = record.is_some_and(|record| record.copy(&used.id).is_some());
             if let Some(reason) = stale
-                && on.mirrored
+                && lv.mirrored
                 && used.access == Access::Write
                 && !is_half
             {
@@ -391,7 +392,7 @@ impl Started<'_> {
             context.xl.clear_away(identity.clone())?;
         } else if let Some(row) = context.xl.find(identity)?.first() {
             // xl removes a domain that it could not build. So this listed domain is one that xl has rebooted.
-            bail!("{name} keeps its volumes and its lock: {}", whereabouts::here(name, row));
+            bail!("{name} keeps its volumes and its lock: {}", whereabouts::describe_row(name, row));
         }
         let volumes = context.vg_tool.deactivate(run, name, &self.active, CLOSE_TIMEOUT);
         let forgotten = run.forget(name);

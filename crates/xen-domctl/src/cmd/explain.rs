@@ -39,16 +39,22 @@ pub fn explain(context: &Context, name: &str) -> anyhow::Result<Exit> {
 
     let board = Board::new(&situation);
     for node in situation.nodes.keys() {
-        let is_odd = situation.is_odd_for(name, node);
+        let reaches_fewer_disks = situation.is_odd_for(name, node);
         let fault = situation.fault(node);
-        let told = match (board.hindrance(name, &enrolled.value, node), situation.unplugged(&enrolled.value, node)) {
+        let hindrance = board.hindrance(name, &enrolled.value, node);
+        let unplugged_bridge = situation.unplugged(&enrolled.value, node);
+        let told = match (hindrance, unplugged_bridge) {
             (_, Some(bridge)) if situation.is_on(name, node) => format!("has it, but the cable of {bridge} is out"),
-            _ if situation.is_on(name, node) && is_odd => "has it, but reaches fewer disks than the others".to_owned(),
+            _ if situation.is_on(name, node) && reaches_fewer_disks => {
+                "has it, but reaches fewer disks than the others".to_owned()
+            }
             _ if situation.is_on(name, node) => "has it".to_owned(),
             (Some(hindrance), _) => hindrance.to_string(),
             (None, Some(bridge)) => format!("is the last choice: the cable of {bridge} is out"),
             (None, None) if fault.is_some() => format!("is the last choice: {}", fault.unwrap_or_default()),
-            (None, None) if is_odd => "is a late choice: it reaches fewer disks than the others".to_owned(),
+            (None, None) if reaches_fewer_disks => {
+                "is a late choice: it reaches fewer disks than the others".to_owned()
+            }
             (None, None) => format!("can take it: {} MiB free", board.free(node)),
         };
         writeln!(out, "{node:<16} {}", clean(&told))?;

@@ -1,4 +1,5 @@
-//! `xen-domctl grow`: extends the volumes of one disk of a guest.
+//! `xen-domctl grow`: makes one disk of a guest larger, also while the guest runs. If the guest mirrors that disk, all
+//! halves of the mirror are extended, one after the other.
 
 use std::io::Write;
 use std::os::fd::AsFd;
@@ -16,7 +17,7 @@ use crate::backup::lock::clear_away;
 use crate::context::Context;
 use crate::definition::{Definition, copies, running_here};
 use crate::guest_md::grow::grow_half;
-use crate::volume::Surveyed;
+use crate::volume::VolumeDisk;
 use crate::volume::disks::Disks;
 
 /// A size in bytes.
@@ -26,6 +27,8 @@ pub enum Size {
     By(u64),
 }
 
+/// Parses the command's argument: a size, or with a plus how much to add.
+///
 /// # Errors
 /// `text` is not a size.
 pub fn size(text: &str) -> Result<Size, String> {
@@ -36,7 +39,8 @@ pub fn size(text: &str) -> Result<Size, String> {
     }
 }
 
-/// One disk as the guest's administrator sees it: a volume, or the halves of a mirror.
+/// One disk as the guest's administrator sees it: a volume, or the halves of a mirror. `vdev` is the guest's name for
+/// it.
 #[derive(Debug, PartialEq, Eq)]
 struct Target {
     vdev: String,
@@ -91,7 +95,7 @@ pub fn grow(context: &Context, name: &str, vdev: Option<&str>, size: Size, json:
         log(format_args!("{name}: erasing {} MiB for {volume}", (wanted - size) >> 20));
         let extend = || context.vg_tool.extend(volume, wanted, &disks, context.signals.as_fd());
         let grown =
-            if runs && is_mirror { grow_half(context, &mut cluster, (name, volume), wanted, extend) } else { extend() };
+            if runs && is_mirror { grow_half(context, &mut cluster, name, volume, wanted, extend) } else { extend() };
         if let Err(error) = grown {
             log(format_args!(
                 "{name}: {vdev} has not finished growing; to go on later: xen-domctl grow {name} {vdev} {}",
@@ -104,9 +108,9 @@ pub fn grow(context: &Context, name: &str, vdev: Option<&str>, size: Size, json:
     let changed = present < wanted;
     let size = self::sizes(context, &volumes)?.into_iter().min().unwrap_or(0);
     if changed {
-        crate::history::typed(context, name);
+        crate::history::record_command(context, name);
     }
-    let in_guest = left_to_type(&vdev, is_mirror);
+    let in_guest = commands_for_guest(&vdev, is_mirror);
     let mut out = nines_cli::stdout();
     if json {
         writeln!(
@@ -124,13 +128,13 @@ pub fn grow(context: &Context, name: &str, vdev: Option<&str>, size: Size, json:
 
 /// A target for each disk of the domain that is a volume of its own. Both halves of a mirror stand for all its volumes.
 fn targets(context: &Context, domain: &Domain, halves: &[Copy]) -> anyhow::Result<Vec<Target>> {
-    let (surveyed, _) = context.vg_tool.survey_degraded(domain, halves)?;
-    let own = surveyed.iter().filter(|it| domain.disks[it.disk].access == Access::Write);
-    let target = |it: &Surveyed| {
-        let array = halves.iter().find(|half| half.id == it.on.id).map(|half| &half.array);
+    let (volume_disks, _) = context.vg_tool.volume_disks_degraded(domain, halves)?;
+    let own = volume_disks.iter().filter(|it| domain.disks[it.disk].access == Access::Write);
+    let target = |it: &VolumeDisk| {
+        let array = halves.iter().find(|half| half.id == it.lv.id).map(|half| &half.array);
         let mirror: Vec<_> =
             halves.iter().filter(|half| Some(&half.array) == array).map(|it| it.volume.clone()).collect();
-        let volumes = if mirror.is_empty() { vec![it.on.volume.to_string()] } else { mirror };
+        let volumes = if mirror.is_empty() { vec![it.lv.volume.to_string()] } else { mirror };
         Target { vdev: domain.disks[it.disk].vdev.clone(), volumes }
     };
     Ok(own.map(target).collect())
@@ -169,7 +173,7 @@ fn sizes(context: &Context, volumes: &[String]) -> anyhow::Result<Vec<u64>> {
 }
 
 /// The commands that make an ext4 in the guest use the new space.
-fn left_to_type(vdev: &str, is_mirror: bool) -> String {
+fn commands_for_guest(vdev: &str, is_mirror: bool) -> String {
     let disk = format!("/dev/xvd{}", ["xvd", "sd", "hd"].iter().find_map(|it| vdev.strip_prefix(it)).unwrap_or(vdev));
     let is_partition = vdev.ends_with(|c: char| c.is_ascii_digit());
     if is_mirror {

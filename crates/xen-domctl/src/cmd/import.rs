@@ -1,4 +1,5 @@
-//! The hidden commands for domu-new.
+//! The hidden commands that the script domu-new(8) runs when it makes a new guest: they check disk images and NICs, and
+//! create the guest's volumes and its domain file.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -42,7 +43,8 @@ pub fn print_nic(name: &str, values: &[String]) -> anyhow::Result<Exit> {
     }
     if let Some(missing) = nics::prepare_named(name, std::slice::from_ref(&vif))? {
         // A plain bridge may be made later, or exist only on other hosts.
-        ensure!(values.get(1).is_none_or(String::is_empty), No(missing));
+        let has_vlan = values.get(1).is_some_and(|vlan| !vlan.is_empty());
+        ensure!(!has_vlan, No(missing));
         log(format_args!("{missing}"));
     }
     let mut parts: Vec<_> = vif.split(',').collect();
@@ -71,6 +73,7 @@ pub enum Step {
     Undo,
 }
 
+/// `new-domain`: carries out one step of making the domain.
 pub fn make(context: &Context, making: &Making, step: &Step) -> anyhow::Result<Exit> {
     match step {
         Step::Prepare { group } => {

@@ -1,4 +1,5 @@
-//! `xen-domctl list`: this host's domains in xm's form, or the cluster's domains and their hosts.
+//! `xen-domctl list`: lists this host's domains in the format of xm. With `--cluster` it lists the domains of all
+//! hosts, from the cluster's locks and keys, and adds what xl knows of those on this host.
 
 use std::io::Write;
 
@@ -125,7 +126,8 @@ pub fn entries(context: &Context) -> anyhow::Result<Vec<Entry>> {
         let rows = identities.of(name).among(rows.as_deref().unwrap_or_default());
         rows.into_iter().find(|row| !row.is_half_moved())
     };
-    let mut entries = merge(held, &status.node, rows.is_some().then_some(&find), reboots);
+    let find_if_listed = if rows.is_some() { Some(&find) } else { None };
+    let mut entries = merge(held, &status.node, find_if_listed, reboots);
 
     let situation = cluster.situation()?;
     for entry in entries.iter_mut().filter(|entry| entry.id.is_some()) {

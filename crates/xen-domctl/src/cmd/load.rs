@@ -1,4 +1,5 @@
-//! `xen-domctl load`: what each guest takes of the disks, the network and the CPUs just now.
+//! `xen-domctl load`: shows how much each guest uses the disks, the network and the CPUs. Each host reads its guests'
+//! counters twice, a second apart, and this host collects the results.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,13 +14,13 @@ use xen_host::load::{CARD, Counter, DISK, Device};
 
 use crate::context::Context;
 use crate::migrate::Options;
-use crate::remote::client::Host;
+use crate::remote::client::{Host, Input};
 
 const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
 /// The longest answer of another host.
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 
-/// All numbers are for one second.
+/// One line of the output. All numbers are for one second.
 #[derive(Debug, Serialize, Deserialize)]
 struct Load {
     name: String,
@@ -31,13 +32,14 @@ struct Load {
     cpu_percent: u64,
 }
 
-/// With `domain`, this is its host, and the other hosts are not asked.
+/// Lists the guests of all hosts. With `domain`, the command runs on that domain's host, and lists only the guests
+/// there.
 pub fn load(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Result<Exit> {
     let situation = context.cluster()?.situation()?;
     if let Some(domain) = domain {
         ensure!(situation.is_on(domain, &situation.node), No(format!("{}: does not run", clean(domain))));
     }
-    // A command travels to the host of a domain.
+    // A command can only be sent to the host of a domain, so one domain is picked for each host.
     let hosts: BTreeMap<_, _> = situation.held.iter().map(|(domain, holder)| (&holder.node, domain)).collect();
     let mut loads = Vec::new();
     let mut exit = Exit::Ok;
@@ -78,12 +80,13 @@ impl Load {
     }
 }
 
+/// Runs the command on the host of `domain`, and returns the loads of that host's guests.
 fn ask(context: &Context, domain: &str) -> anyhow::Result<Vec<Load>> {
     let host = Host::of(context, domain).ok_or_else(|| No("the host is not a member of the cluster".into()))?;
     let words = ["load", "--json", domain].map(String::from).to_vec();
     let mut answer = Vec::new();
     let session = host.connect(&Options::default())?;
-    let exit = host.run_into(session, words, false, &context.signals, &mut |bytes| {
+    let exit = host.run_into(session, words, Input::None, &context.signals, &mut |bytes| {
         answer.extend(bytes);
         ensure!(answer.len() <= MAX_ANSWER_BYTES, "the host's answer is too long");
         Ok(())
@@ -125,7 +128,7 @@ struct Counts {
     cpu_centiseconds: u64,
 }
 
-/// By each guest's id and name.
+/// Reads the counters of this host's guests. The key is each guest's id and name.
 fn counts(context: &Context) -> anyhow::Result<BTreeMap<(u32, String), Counts>> {
     let rows = context.xl.list()?;
     let disks = Device::disks();

@@ -26,7 +26,7 @@ use crate::gates::gates;
 use crate::guest_md::heal::detach_failed;
 use crate::migrate::message::{Hello, MAX_MESSAGE, Outcome, PURPOSE, Start, ToSource, VERSION, Welcome};
 use crate::migrate::source::drain::check_gates;
-use crate::migrate::source::driver::{Moved, SourceDriver};
+use crate::migrate::source::driver::{Departure, Moved, SourceDriver};
 use crate::migrate::source::underway::Underway;
 use crate::migrate::source::{End, Source};
 use crate::migrate::{Options, link};
@@ -50,6 +50,7 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: &Options) ->
     }
 }
 
+/// One attempt to migrate. `tried` is its number, from 1 on.
 fn try_once(
     context: &Context,
     run: &RunDir,
@@ -79,11 +80,14 @@ fn try_once(
     let id = row.id;
     // The cap of a killed migration would travel with the domain.
     throttle::lift(&context.xl, run, name)?;
-    let enrolled = || cluster.enrolment(name, true).ok()??.value.max_pause_ms;
+    let enrolled = || match cluster.last_seen_enrolment(name) {
+        Ok(Some(enrolled)) => enrolled.value.max_pause_ms,
+        _ => None,
+    };
     let max_pause = options.max_pause.or_else(enrolled).map(Duration::from_millis);
     let entry = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?;
     let record = entry.map(|entry| entry.record).unwrap_or_default();
-    detach_failed(context, run, (id, name), &record).with_context(|| format!("{name}: cannot be moved"))?;
+    detach_failed(context, run, id, name, &record).with_context(|| format!("{name}: cannot be moved"))?;
     let (mut start, volumes, needs) = describe(context, run, name, &record)?;
     let watch = Watch::begin(&run.require(name)?, &row, tried).with_context(|| format!("{name}: cannot be moved"))?;
     start.queues = watch.queues();
@@ -115,17 +119,10 @@ fn try_once(
     xen_wire::give_way(session.sender.stream());
     let mut outlet = Outlet::new(session.sender);
     outlet.start_packing().with_context(|| node.to_owned())?;
-    let driver = SourceDriver::new(
-        context,
-        name,
-        node,
-        run,
-        (&row, max_pause),
-        (&volumes, &start, watch),
-        (cluster, outlet, session.receiver),
-    )?;
+    let departure = Departure { name, node, run, row: &row, max_pause, volumes: &volumes, start: &start, watch };
+    let driver = SourceDriver::new(context, departure, cluster, outlet, session.receiver)?;
     let driven = driver.drive(Source::new(start), &mut underway);
-    driven.with_context(|| format!("{name}: the migration was broken off: {}", context.seen(run, name)))
+    driven.with_context(|| format!("{name}: the migration was broken off: {}", context.describe_state(run, name)))
 }
 
 /// The domain's row in xl's table, if the domain runs and can be moved. Gives it the cluster's name in xl.
@@ -133,7 +130,7 @@ fn movable_row(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<Ro
     let identity = Identity::of(run, name)?;
     match context.xl.find(&identity)?.as_slice() {
         [row] if row.state.contains(['s', 'p']) => {
-            Err(No(format!("{name}: cannot be moved: {}", whereabouts::here(name, row))).into())
+            Err(No(format!("{name}: cannot be moved: {}", whereabouts::describe_row(name, row))).into())
         }
         [row] if row.name == name => Ok(row.clone()),
         // xl and both hosts use the domain's name in a migration, so all must use the same one.
@@ -144,7 +141,7 @@ fn movable_row(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<Ro
             log(format_args!("{name}: xl listed the domain as {}; it is renamed to {name}", row.name));
             Ok(row.clone())
         }
-        _ => Err(No(format!("{name}: cannot be moved: {}", context.seen(run, name))).into()),
+        _ => Err(No(format!("{name}: cannot be moved: {}", context.describe_state(run, name))).into()),
     }
 }
 
@@ -209,9 +206,9 @@ fn report(
             log(format_args!("{name}: runs on {node} now: {bytes} bytes in {total:.1} s{handover}"));
             Ok(Exit::Ok)
         }
-        End::Failed(reason) => bail!("{name}: not moved: {reason}; {}", context.seen(run, name)),
+        End::Failed(reason) => bail!("{name}: not moved: {reason}; {}", context.describe_state(run, name)),
         End::Lost(reason) => {
-            bail!("{name}: {node} took it over and could not start it: {reason}; {}", context.seen(run, name))
+            bail!("{name}: {node} took it over and could not start it: {reason}; {}", context.describe_state(run, name))
         }
     }
 }
@@ -244,22 +241,22 @@ fn describe(
     let domain = run.read(name)?;
     let domain = domain
         .ok_or_else(|| anyhow!("{}: is missing; was {name} started by xen-domctl?", run.config(name).display()))?;
-    let mut surveyed = context.vg_tool.survey(&domain)?;
-    if !surveyed.is_empty() {
+    let mut volume_disks = context.vg_tool.volume_disks(&domain)?;
+    if !volume_disks.is_empty() {
         let had_snapshots = remove_leftovers(context, name).with_context(|| format!("{name}: cannot be moved"))?;
         if had_snapshots {
-            surveyed = context.vg_tool.survey(&domain)?;
+            volume_disks = context.vg_tool.volume_disks(&domain)?;
         }
     }
-    if let Some(local) = surveyed.iter().find(|surveyed| !surveyed.on.clustered) {
-        return Err(No(format!("{name}: its volume {} is in a group that is not clustered", local.on.volume)).into());
+    if let Some(local) = volume_disks.iter().find(|found| !found.lv.clustered) {
+        return Err(No(format!("{name}: its volume {} is in a group that is not clustered", local.lv.volume)).into());
     }
 
-    let volumes = uses(&domain, &surveyed);
+    let volumes = uses(&domain, &volume_disks);
     let mut paths = Vec::new();
     for (index, disk) in domain.disks.iter().enumerate() {
         match &disk.backing {
-            _ if surveyed.iter().any(|surveyed| surveyed.disk == index) => {}
+            _ if volume_disks.iter().any(|found| found.disk == index) => {}
             Backing::Path(path) => paths.push(path.display().to_string()),
             Backing::Script(target) | Backing::Foreign(target) => {
                 return Err(No(format!(
@@ -276,15 +273,15 @@ fn describe(
         config: domain.to_xl(),
         volumes: volumes.iter().map(name).collect(),
         shared: volumes.iter().filter(|used| used.access != Access::Write).map(name).collect(),
-        caches: write_cache::of(&domain, &surveyed),
+        caches: write_cache::of(&domain, &volume_disks),
         paths,
         gated: volumes.iter().filter(|used| record.copy(&used.id).is_some()).map(name).collect(),
         singles: volumes.iter().filter(|used| record.is_single(&used.id)).map(name).collect(),
         // A volume with a snapshot cannot be parked. The attempt to share it says so on this host, before the first byte.
-        mirrored: surveyed
+        mirrored: volume_disks
             .iter()
-            .filter(|disk| disk.on.mirrored && !disk.on.has_snapshot)
-            .map(|disk| disk.on.volume.to_string())
+            .filter(|disk| disk.lv.mirrored && !disk.lv.has_snapshot)
+            .map(|disk| disk.lv.volume.to_string())
             .collect(),
         shares_pause: true,
         ..Start::default()

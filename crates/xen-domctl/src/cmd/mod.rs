@@ -57,7 +57,7 @@ use crate::context::{Context, ending_signals};
 use crate::enrolled::strangers::Arrival;
 use crate::guest_md::heal;
 use crate::migrate::Options;
-use crate::remote::client::{Host, own_words};
+use crate::remote::client::{Host, Input, own_words};
 use crate::{backup, enrolled, guest_md, history, image, names, pause};
 
 /// Runs the program.
@@ -88,28 +88,30 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         | Command::Balance { .. } => &[],
         _ => ending_signals(),
     };
-    let kept = matches!(args.command, Command::Create { kept: true, .. } | Command::Migrate { kept: true, .. });
+    let is_for_keeper =
+        matches!(args.command, Command::Create { kept: true, .. } | Command::Migrate { kept: true, .. });
     let is_lasting = matches!(
         args.command,
         Command::Set(_) | Command::Grow { .. } | Command::Backup { .. } | Command::Snapshot { .. }
     );
     let is_confirmed = args.command.is_confirmed();
     let is_best_effort = args.command.is_best_effort();
-    let context = Context { kept, is_lasting, is_confirmed, is_best_effort, ..Context::new(args.socket, stoppable)? };
+    let context =
+        Context { is_for_keeper, is_lasting, is_confirmed, is_best_effort, ..Context::new(args.socket, stoppable)? };
     if let Command::Set(changes) = &args.command {
-        set::refuse_slip(&context, changes)?;
+        set::refuse_missing_unit(&context, changes)?;
     }
 
     // A backup finds its domain's host by itself.
-    let may_travel = !args.here && !matches!(args.command, Command::Backup { .. });
-    if may_travel && let Some(exit) = on_its_host(&context, &args.command)? {
+    let may_be_forwarded = !args.here && !matches!(args.command, Command::Backup { .. });
+    if may_be_forwarded && let Some(exit) = on_its_host(&context, &args.command)? {
         return Ok(exit);
     }
 
     make_way(&context, &args.command);
     // Afterwards an id may name no domain.
     let noted = args.command.domain_to_note().and_then(|typed| match typed.parse::<u32>() {
-        Ok(_) => names::called(&RunDir::from_env(), &context.xl, typed).ok(),
+        Ok(_) => names::resolve_domain(&RunDir::from_env(), &context.xl, typed).ok(),
         Err(_) => xen_host::domain::check_name(typed).ok().map(|()| typed.into()),
     });
     let done = run(&context, args.command, args.here);
@@ -119,9 +121,9 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         && !is_refused
     {
         if done.is_ok() {
-            history::typed(&context, &domain);
+            history::record_command(&context, &domain);
         } else {
-            history::typed_and_failed(&context, &domain);
+            history::record_failed_command(&context, &domain);
         }
     }
     done
@@ -137,7 +139,7 @@ fn run(context: &Context, command: Command, is_here: bool) -> anyhow::Result<Exi
         Command::Create { file, console, losses, .. } => {
             let name = create::create(context, &file, &losses)?;
             enrolled::started(context, &name, &file);
-            history::typed(context, &name);
+            history::record_command(context, &name);
             if console { console::attach(context, &RunDir::open()?, &name) } else { Ok(Exit::Ok) }
         }
         Command::List { cluster: false, domains, json } => list::local(context, &domains, json),
@@ -164,7 +166,7 @@ fn run(context: &Context, command: Command, is_here: bool) -> anyhow::Result<Exi
         Command::Destroy { domain, again } => stop::destroy(context, &domain, again),
         Command::Console { domain } => {
             let run = RunDir::open()?;
-            console::attach(context, &run, &names::called(&run, &context.xl, &domain)?)
+            console::attach(context, &run, &names::resolve_domain(&run, &context.xl, &domain)?)
         }
         Command::Consoles { json } => console::list(context, json),
         Command::Pause { domain } => pause::pause(context, &domain),
@@ -248,7 +250,8 @@ fn on_its_host(context: &Context, command: &Command) -> anyhow::Result<Option<Ex
         set::hand_over(context, changes)?;
     }
     let signals = nines_sys::proc::signal_fd(ending_signals())?;
-    host.run(session, own_words(), matches!(command, Command::Console { .. }), &signals).map(Some)
+    let input = if matches!(command, Command::Console { .. }) { Input::Terminal } else { Input::None };
+    host.run(session, own_words(), input, &signals).map(Some)
 }
 
 /// Migrates a domain. `typed` is the destination's name as the user gave it.
@@ -257,7 +260,7 @@ fn move_to(context: &Context, domain: &str, typed: &str, options: &Options) -> a
     let nodes: Vec<_> = status.members.iter().map(|member| member.name.as_str()).collect();
     let node = names::node(&nodes, typed);
     // A migration that will be refused calls no backup off.
-    let name = names::called(&RunDir::from_env(), &context.xl, domain).unwrap_or_default();
+    let name = names::resolve_domain(&RunDir::from_env(), &context.xl, domain).unwrap_or_default();
     let crowding = match RunDir::from_env().read(&name) {
         Ok(Some(note)) => {
             Arrival { name: &name, host: Some(node), memory: note.memory() }.admit(context, &mut context.cluster()?)?
@@ -277,8 +280,8 @@ fn move_to(context: &Context, domain: &str, typed: &str, options: &Options) -> a
     {
         crowding.publish(&mut context.cluster()?);
     }
-    if context.kept {
-        history::happened(context, domain, Happening::Moved { to: node.into() });
+    if context.is_for_keeper {
+        history::record_keeper_event(context, domain, Happening::Moved { to: node.into() });
     }
     Ok(exit)
 }

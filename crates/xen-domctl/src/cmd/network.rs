@@ -1,4 +1,5 @@
-//! `xen-domctl network-attach` and `network-detach`. The note lists the NICs in the order of xl's numbers for them.
+//! `xen-domctl network-attach` and `network-detach`: add a NIC to a running domain, or take one away. xl does that, and
+//! the change is also written to the domain's note. The note lists the NICs in the order of xl's numbers for them.
 
 use anyhow::Context as _;
 use nines_cli::{Exit, No};
@@ -34,7 +35,10 @@ fn name_of_noted(context: &Context, name: &str, place: usize) -> anyhow::Result<
     let running = context.running(name)?;
     let mac = running.domain.vifs().get(place).and_then(|vif| parts(vif).find(|part| part.starts_with("mac=")));
     let by_place = context.xl.devices(running.row.id)?.nics.get(place).map(|nic| nic.devid.to_string());
-    Ok(mac.map(|mac| mac["mac=".len()..].to_owned()).or(by_place).unwrap_or_default())
+    match mac {
+        Some(mac) => Ok(mac["mac=".len()..].to_owned()),
+        None => Ok(by_place.unwrap_or_default()),
+    }
 }
 
 /// Detaches a NIC. `wanted` is xl's number for the NIC, or its Ethernet address.

@@ -1,4 +1,5 @@
-//! `xen-domctl reboot`. It also rebuilds a rebooting domain whose xl monitor process has ended.
+//! `xen-domctl reboot`: asks a guest to reboot, and waits until it runs again. Usually xl's monitor process builds the
+//! new domain. If that process has ended, this file does it instead.
 
 use std::os::fd::AsFd;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use xen_host::row::Row;
 use crate::cmd::stop::await_removal;
 use crate::cmd::tend;
 use crate::context::Context;
-use crate::definition::tell_pending;
+use crate::definition::log_pending_changes;
 use crate::running::Running;
 use crate::unfinished::{Work, conclude};
 
@@ -21,19 +22,19 @@ const REBUILD_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Asks the guest to reboot, and waits until the domain is built again. Its lock and its volumes stay.
 pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result<Exit> {
-    let running = context.answering(typed)?;
+    let running = context.running_unpaused(typed)?;
     let run = running.run.clone();
     let name = running.name.clone();
     let id = running.row.id;
     let allowance = allowance(running.row.memory);
-    let failed = |why: &str| format!("{name}: {why}: {}", context.seen(&run, &name));
+    let failed = |why: &str| format!("{name}: {why}: {}", context.describe_state(&run, &name));
     let asked = context.xl.ask_guest("reboot", id, limit, context.signals.as_fd());
     asked.with_context(|| failed("has not rebooted"))?;
 
     let identity = running.identity.clone();
     let mut left = await_removal(context, &identity, &running.row, || context.is_interrupted())?;
     if let Some(row) = left.pop() {
-        tend::see_to(context, &mut Running { row, ..running })?;
+        tend::do_due_work(context, &mut Running { row, ..running })?;
     }
 
     let is_new = |row: &Row| row.id != id && !row.has_ended();
@@ -48,7 +49,7 @@ pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result
     })?;
     ensure!(rows.iter().any(|row| is_new(row) && !row.is_paused()), No(failed("has not come back")));
     // The reboot is done, whatever this finds.
-    let _ = tell_pending(context, &name);
+    let _ = log_pending_changes(context, &name);
     Ok(Exit::Ok)
 }
 

@@ -1,5 +1,6 @@
-//! `xen-domctl heal --rebuild`: gives the lost copies of a running domain new extents on hosts that `xen_plan` chooses. It
-//! also takes a mirrored volume that no running domain has.
+//! `xen-domctl heal --rebuild`: replaces the copies of a running domain whose disks are lost. Each gets new extents on
+//! a host that `xen_plan` chooses, and is resynced. The command also takes the name of a raid1 volume that no running
+//! domain uses.
 
 use nines_cli::{Exit, No, clean, log, now};
 use xen_host::notes::RunDir;
@@ -14,6 +15,7 @@ use crate::volume::disks::Disks;
 pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Result<Exit> {
     let mut cluster = context.cluster()?;
     cluster.catch_up()?;
+    // `loose` has the raid1 volumes without a running domain. They have no guard.
     let (run, name, _guard) = if cluster.situation()?.loose.contains_key(typed) {
         (RunDir::open()?, typed.to_owned(), None)
     } else {
@@ -71,7 +73,8 @@ pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Resu
     }
 
     // If attaching the rebuilt half fails, vg-keeper tries again.
-    if has_half && let Err(error) = attach_stale(context, &run, &name, None, true) {
+    let only_one = true;
+    if has_half && let Err(error) = attach_stale(context, &run, &name, None, only_one) {
         log(format_args!("{error:#}"));
     }
     if !obstacles.is_empty() {

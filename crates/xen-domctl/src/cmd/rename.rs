@@ -23,11 +23,11 @@ pub fn rename(context: &Context, typed: &str, to: &str) -> anyhow::Result<Exit> 
         }
         return Ok(Exit::Ok);
     }
-    if let Some(why) = hindrance(context, &mut running, to)? {
+    if let Some(why) = obstacle(context, &mut running, to)? {
         return Err(No(format!("{name}: not renamed: {why}")).into());
     }
 
-    let enrolled = running.cluster.enrolment(&name, false)?;
+    let enrolled = running.cluster.enrolment(&name)?;
     let was_up = enrolled.is_some_and(|enrolled| enrolled.value.state == Wanted::Up);
     running.domain.set_uuid(&running.row.uuid);
     running.write_note()?;
@@ -36,13 +36,13 @@ pub fn rename(context: &Context, typed: &str, to: &str) -> anyhow::Result<Exit> 
     if running.run.config(&name).exists() {
         return Err(No(format!("{name}: not renamed")).into());
     }
-    history::typed(context, to);
+    history::record_command(context, to);
     log(format_args!("{name}: is called {to} now; change the name in its domain file too"));
     Ok(Exit::Ok)
 }
 
-/// Why the domain cannot get the name `to`.
-fn hindrance(context: &Context, running: &mut Running, to: &str) -> anyhow::Result<Option<String>> {
+/// Why the domain cannot get the name `to`. `None`: it can.
+fn obstacle(context: &Context, running: &mut Running, to: &str) -> anyhow::Result<Option<String>> {
     let Running { name, cluster, row, .. } = running;
     cluster.catch_up()?;
     let situation = cluster.situation()?;
@@ -58,7 +58,7 @@ fn hindrance(context: &Context, running: &mut Running, to: &str) -> anyhow::Resu
         format!("xl has another domain {to}")
     } else if snapshot::has_any(context, name) {
         "its snapshots belong to this name; remove them first, with snapshot --remove".to_owned()
-    } else if pause::is_held_by_keeper(name) {
+    } else if pause::is_paused_by_vg_keeper(name) {
         "vg-keeper has paused it".to_owned()
     } else if monitor::log_of(name)?.is_some_and(|log| !log.exists()) {
         "its xl log was deleted, so its xl process could not be found after a rename; migrate the domain first"

@@ -1,5 +1,6 @@
-//! `xen-domctl restore`. xl builds the domain paused, and the guest runs only after the key `xen/saved/NAME` is
-//! deleted. So after any earlier failure the domain is still saved.
+//! `xen-domctl restore`: resumes a domain from the file that `xen-domctl save` has written. xl builds the domain
+//! paused, and the guest runs only after the key `xen/saved/NAME` is deleted. So after any earlier failure the domain
+//! is still saved.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -25,7 +26,7 @@ use crate::enrolled::strangers::Arrival;
 use crate::progress;
 use crate::saved::fingerprint::Written;
 use crate::saved::refuse_merges;
-use crate::saved::trailer::{Trailer, Unfit};
+use crate::saved::trailer::{NotRestorable, Trailer};
 use crate::unfinished::save::keep_running;
 use crate::unfinished::{self, Work, conclude};
 use crate::volume::{Active, uses, write_cache};
@@ -54,6 +55,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
         refuse_foreign_disks(&domain, &saved)?;
     }
     cluster.refuse_maintenance(name, &node)?;
+    // Check that the domain leaves enough memory for the failover of the enrolled domains.
     let crowding = Arrival { name, host: None, memory: domain.memory() }.admit(context, &mut cluster)?;
     write_cache::check(&trailer.caches).map_err(|why| No(format!("{name}: {why}")))?;
     crate::nics::prepare(name, &domain.vifs())?;
@@ -99,15 +101,15 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
     }
     let state = if paused { "is paused" } else { "runs" };
     log(format_args!("{name}: {state} on {node} now; {} cannot be restored again", file.display()));
-    crate::history::typed(context, name);
+    crate::history::record_command(context, name);
     Ok(Exit::Ok)
 }
 
 fn read(file: &Path) -> anyhow::Result<Trailer> {
     // Both this program and xl read the file, so it cannot be a pipe.
     let trailer = match fs::metadata(file) {
-        Ok(metadata) if !metadata.is_file() => Err(Unfit::Foreign),
-        _ => File::open(file).map_err(Unfit::Io).and_then(Trailer::of),
+        Ok(metadata) if !metadata.is_file() => Err(NotRestorable::Foreign),
+        _ => File::open(file).map_err(NotRestorable::Io).and_then(Trailer::of),
     };
     trailer.map_err(|unfit| No(format!("{}: {unfit}", file.display())).into())
 }
@@ -148,13 +150,13 @@ fn prepare_disks(
 ) -> anyhow::Result<()> {
     let name = &domain.name;
     let copies = cluster.copies_of(name)?.filter(|entry| entry.revision > 0);
-    let surveyed = context.vg_tool.survey(domain)?;
-    let volumes = uses(domain, &surveyed);
+    let volume_disks = context.vg_tool.volume_disks(domain)?;
+    let volumes = uses(domain, &volume_disks);
     let record = cluster.registered(name)?.value;
     if let Some(new) = volumes.iter().find(|used| record.volumes.iter().all(|then| then.id != used.id)) {
         return Err(No(format!("{}: is not the volume that the domain had when it was saved", new.volume)).into());
     }
-    refuse_merges(&surveyed, &format!("xen-domctl create --discard-saved {name} boots the domain"))?;
+    refuse_merges(&volume_disks, &format!("xen-domctl create --discard-saved {name} boots the domain"))?;
     cluster.refuse_conflicts(name, &record, |_| None)?;
 
     let undenied = match &copies {
@@ -162,7 +164,7 @@ fn prepare_disks(
         None => HashMap::new(),
     };
     for used in &volumes {
-        let lacks_disk = surveyed.iter().any(|disk| disk.on.id == used.id && disk.on.lacks_disk);
+        let lacks_disk = volume_disks.iter().any(|disk| disk.lv.id == used.id && disk.lv.lacks_disk);
         let why = match undenied.get(&used.id) {
             Some(why) if used.access == Access::Write => Some(why.as_str()),
             _ if lacks_disk => Some("one of its disks is missing on this host"),
@@ -184,7 +186,7 @@ fn prepare_disks(
     }
     context.vg_tool.check_active(&volumes)?;
     wait_for_late_writes(&volumes)?;
-    if let Some(path) = Written::of(domain, &surveyed).changed(&saved.disks)? {
+    if let Some(path) = Written::of(domain, &volume_disks).changed(&saved.disks)? {
         return Err(No(format!(
             "{}: has changed since the save, and the guest would damage it; xen-domctl create --discard-saved {name} \
              boots the domain",

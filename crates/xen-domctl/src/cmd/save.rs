@@ -1,5 +1,6 @@
-//! `xen-domctl save`. xl leaves the domain paused, and the domain is destroyed only when the file and the key
-//! `xen/saved/NAME` are durable. So after any earlier failure the domain runs on.
+//! `xen-domctl save`: writes a domain's memory to a file, and ends the domain. xl leaves the domain paused, and the
+//! domain is destroyed only when the file and the key `xen/saved/NAME` are durable. So after any earlier failure the
+//! domain runs on.
 
 use std::fs::File;
 use std::io::Write;
@@ -28,27 +29,27 @@ use crate::saved::fingerprint::Written;
 use crate::saved::refuse_merges;
 use crate::saved::trailer::Trailer;
 use crate::unfinished::{Work, conclude};
-use crate::volume::{Surveyed, uses, write_cache};
+use crate::volume::{VolumeDisk, uses, write_cache};
 
 /// How long the last writes of the guest may take.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn save(context: &Context, typed: &str, file: &Path) -> anyhow::Result<Exit> {
-    let mut running = context.answering(typed)?;
+    let mut running = context.running_unpaused(typed)?;
     let name = running.name.clone();
     let failed = || format!("{name}: not saved");
     let image = Image::new(&running, file).with_context(failed)?;
-    let surveyed = prepare(context, &mut running, &image).with_context(failed)?;
+    let volume_disks = prepare(context, &mut running, &image).with_context(failed)?;
     for tried in 1.. {
         Work::Write { part: image.part.clone(), resume: true }.begin(&running.run, &name)?;
-        let done = match write(context, &running, &image, &surveyed, tried) {
+        let done = match write(context, &running, &image, &volume_disks, tried) {
             Ok(None) if tried < TRIES => {
                 conclude(context, &running.run, &name, &running.guard, Ok(()))?;
                 tell_retry(&name, tried);
                 continue;
             }
             Ok(None) => Err(anyhow::Error::msg(MID_FLUSH)),
-            Ok(Some(written)) => complete_and_destroy(context, &mut running, &image, &surveyed, written),
+            Ok(Some(written)) => complete_and_destroy(context, &mut running, &image, &volume_disks, written),
             Err(error) => Err(error),
         };
         conclude(context, &running.run, &name, &running.guard, done.with_context(failed))?;
@@ -59,7 +60,7 @@ pub fn save(context: &Context, typed: &str, file: &Path) -> anyhow::Result<Exit>
 }
 
 /// Checks what can be checked while the guest runs. Returns its volumes.
-fn prepare(context: &Context, running: &mut Running, image: &Image) -> anyhow::Result<Vec<Surveyed>> {
+fn prepare(context: &Context, running: &mut Running, image: &Image) -> anyhow::Result<Vec<VolumeDisk>> {
     let Running { run, name, cluster, row, domain, .. } = running;
     let status = cluster.client.status()?;
     if !status.quorate {
@@ -72,25 +73,32 @@ fn prepare(context: &Context, running: &mut Running, image: &Image) -> anyhow::R
     }
     // Detach failed copies, because a restore makes new gates, which would let requests reach them again.
     if let Some(entry) = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)? {
-        detach_failed(context, run, (row.id, name), &entry.record)?;
+        detach_failed(context, run, row.id, name, &entry.record)?;
         *domain = run.read(name)?.context("this host's record of the running domain is gone")?;
     }
     domain.set_uuid(&row.uuid);
-    let surveyed = context.vg_tool.survey(domain)?;
-    refuse_merges(&surveyed, "shut the domain down instead")?;
-    check_gates(&gates(&uses(domain, &surveyed))).map_err(No)?;
-    Ok(surveyed)
+    let volume_disks = context.vg_tool.volume_disks(domain)?;
+    refuse_merges(&volume_disks, "shut the domain down instead")?;
+    check_gates(&gates(&uses(domain, &volume_disks))).map_err(No)?;
+    Ok(volume_disks)
 }
 
-/// Has xl write the guest's memory. Returns the file and the guest's queues, or `None` if the guest was suspended in the
-/// middle of a flush.
+struct WrittenMemory {
+    /// xl's image, still without its trailer.
+    file: File,
+    /// How many queues each of the guest's disks has.
+    queues: Queues,
+}
+
+/// Has xl write the guest's memory. `None`: the guest was suspended in the middle of a flush, so it could not be
+/// resumed from that file.
 fn write(
     context: &Context,
     running: &Running,
     image: &Image,
-    surveyed: &[Surveyed],
+    volume_disks: &[VolumeDisk],
     tried: u32,
-) -> anyhow::Result<Option<(File, Queues)>> {
+) -> anyhow::Result<Option<WrittenMemory>> {
     let watch = Watch::begin(&running.domain, &running.row, tried)?;
     let _lifted = disk_limit::lift(running.row.id)?;
     running.run.mark(&running.name, Mark::Paused, "")?;
@@ -98,20 +106,21 @@ fn write(
 
     let written = running.domain.disks.iter().filter(|disk| disk.access != Access::Read);
     let paths: Vec<PathBuf> = written.filter_map(|disk| disk.path().map(Into::into)).collect();
-    drain::drain(&paths, &uses(&running.domain, surveyed), DRAIN_TIMEOUT).map_err(anyhow::Error::msg)?;
+    drain::drain(&paths, &uses(&running.domain, volume_disks), DRAIN_TIMEOUT).map_err(anyhow::Error::msg)?;
     let queues = watch.queues();
-    Ok(if watch.can_resume()? { Some((file, queues)) } else { None })
+    Ok(if watch.can_resume()? { Some(WrittenMemory { file, queues }) } else { None })
 }
 
+/// Appends the trailer to the file, records the save in the cluster, and then destroys the domain.
 fn complete_and_destroy(
     context: &Context,
     running: &mut Running,
     image: &Image,
-    surveyed: &[Surveyed],
-    (mut file, queues): (File, Queues),
+    volume_disks: &[VolumeDisk],
+    WrittenMemory { mut file, queues }: WrittenMemory,
 ) -> anyhow::Result<()> {
     let Running { run, name, guard, cluster, identity, row, domain } = running;
-    let written = Written::of(domain, surveyed);
+    let written = Written::of(domain, volume_disks);
     let disks = written.fingerprints()?;
     let token = new_uuid()?;
     let trailer = Trailer {
@@ -121,7 +130,7 @@ fn complete_and_destroy(
         needs: needs::of(domain),
         cpu: processor::to_travel_with(name, row.id),
         queues,
-        caches: write_cache::of(domain, surveyed),
+        caches: write_cache::of(domain, volume_disks),
     };
     let appended = file.metadata().and_then(|image| file.write_all(&trailer.to_bytes(image.len())));
     appended.with_context(|| image.part.display().to_string())?;
@@ -131,7 +140,7 @@ fn complete_and_destroy(
     let host = cluster.client.status()?.node;
     let start = cluster.registered(name)?.revision;
     let path = image.file.display().to_string();
-    let volumes = surveyed.iter().map(|disk| disk.on.id.clone()).collect();
+    let volumes = volume_disks.iter().map(|disk| disk.lv.id.clone()).collect();
     let mut saved = Saved { token, file: path, host, since: now(), start, disks, volumes, ..Saved::default() };
     let key = keys::saved(name);
     let announce = |cluster: &mut Cluster, saved: &Saved| {

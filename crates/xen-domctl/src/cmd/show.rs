@@ -11,6 +11,7 @@ use crate::definition::{Definition, running_here};
 use crate::enrolled::differences::{Difference, plain};
 use crate::enrolled::rules::typed;
 
+/// What is printed. The fields are those of `--json`.
 #[derive(Debug, Serialize)]
 struct Shown<'a> {
     name: &'a str,

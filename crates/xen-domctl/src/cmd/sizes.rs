@@ -1,4 +1,6 @@
-//! `xen-domctl mem-set`, `mem-max` and `vcpu-set`.
+//! `xen-domctl mem-set`, `mem-max` and `vcpu-set`: change the memory and the CPUs of a running domain. Each runs the xl
+//! command of its name, and writes the new value to the domain's note. More memory is refused if a failover would need
+//! it.
 
 use std::time::{Duration, Instant};
 
@@ -33,7 +35,12 @@ pub fn mebibytes(text: &str) -> Result<u32, String> {
         "t" | "tb" | "tib" => Some(40),
         _ => None,
     };
-    let size = || u32::try_from(number.parse::<u64>().ok()?.checked_mul(1 << shift?)? >> 20).ok();
+    let size = || {
+        let number = number.parse::<u64>().ok()?;
+        let unit_bytes: u64 = 1 << shift?;
+        let bytes = number.checked_mul(unit_bytes)?;
+        u32::try_from(bytes >> 20).ok()
+    };
     size()
         .filter(|size| *size > 0)
         .ok_or_else(|| "a size is a whole number, and at least 1 MiB: 512, 1536m or 2g".into())
@@ -41,7 +48,7 @@ pub fn mebibytes(text: &str) -> Result<u32, String> {
 
 pub fn mem_set(context: &Context, typed: &str, size: u32) -> anyhow::Result<Exit> {
     let (name, id) = set(context, typed, &["mem-set"], &format!("{size}m"), Some(size), |domain| {
-        keep_limit(domain, ("memory", "maxmem"), 32);
+        keep_limit(domain, "memory", "maxmem", 32);
         domain.set_number("memory", size);
     })?;
     // xl has only sent the request to the guest. The guest may be slow, or may refuse.
@@ -72,14 +79,14 @@ pub fn mem_max(context: &Context, typed: &str, size: u32) -> anyhow::Result<Exit
 pub fn vcpu_set(context: &Context, typed: &str, count: u32, ignore_host: bool) -> anyhow::Result<Exit> {
     let verb = if ignore_host { &["vcpu-set", "--ignore-host"][..] } else { &["vcpu-set"] };
     set(context, typed, verb, &count.to_string(), None, |domain| {
-        keep_limit(domain, ("vcpus", "maxvcpus"), 1);
+        keep_limit(domain, "vcpus", "maxvcpus", 1);
         domain.set_number("vcpus", count);
     })?;
     Ok(Exit::Ok)
 }
 
 /// Writes the `limit` that the domain was built with into its note. If the file sets none, xl uses the initial `size`.
-fn keep_limit(domain: &mut Domain, (size, limit): (&str, &str), default: u32) {
+fn keep_limit(domain: &mut Domain, size: &str, limit: &str, default: u32) {
     if domain.get(limit).is_none() {
         domain.set_number(limit, domain.number(size).and_then(|size| size.try_into().ok()).unwrap_or(default));
     }

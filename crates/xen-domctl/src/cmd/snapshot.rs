@@ -115,7 +115,7 @@ pub fn snapshot(context: &Context, name: &str, label: &str, remove: bool, json: 
         log(format_args!("{name}: has {} snapshot {label}; nothing is changed", if remove { "no" } else { "a" }));
     }
     if changed {
-        crate::history::typed(context, name);
+        crate::history::record_command(context, name);
     }
     report(name, changed, json)
 }
@@ -123,7 +123,7 @@ pub fn snapshot(context: &Context, name: &str, label: &str, remove: bool, json: 
 fn take(context: &Context, name: &str, label: &str) -> anyhow::Result<()> {
     call_off_if(context, "snapshot", |domain, holder| domain == name && holder.note == NIGHTLY);
     let parts = backup::plan(context, name, None)?.parts;
-    let group = parts.first().map(|part| part.saved.copies[0].vg.clone()).unwrap_or_default();
+    let group = parts.first().map(|part| part.saved.source_volume().vg.clone()).unwrap_or_default();
     // The table of contents has less than a million bytes, and the backup's other lines are short.
     let bytes = parts.iter().map(|part| part.saved.bytes).sum::<u64>() + (1 << 20);
     let volume = Volume { vg: group, lv: format!("{name}_snap_{label}") };

@@ -1,4 +1,5 @@
-//! Ends a domain, deactivates its volumes and frees its lock, in that order.
+//! `xen-domctl shutdown`, `destroy` and `release`, and the cleanup that xen-keeper orders after a domain has ended by
+//! itself. Each ends the domain, deactivates its volumes and frees its lock, in that order.
 
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
@@ -15,7 +16,7 @@ use xen_host::row::Row;
 
 use crate::cluster::Cluster;
 use crate::context::Context;
-use crate::gates::abandon::abandoning;
+use crate::gates::abandon::while_failing_waiting_io;
 use crate::running::free_volumes;
 use crate::{enrolled, unfinished, whereabouts};
 
@@ -29,8 +30,9 @@ pub fn shutdown(context: &Context, name: &str, limit: Duration, again: bool) -> 
     if let Some(saved) = context.cluster()?.last_seen_saved(&name) {
         return Err(No(format!("{name}: is {}, and xen-domctl destroy discards that saved state", saved.told())).into());
     }
-    let command = (!again).then_some("shutdown");
-    stop(context, (&run, &name), command, false, |cluster, identity| {
+    let command = if again { None } else { Some("shutdown") };
+    let is_saved = false;
+    stop(context, &run, &name, command, is_saved, |cluster, identity| {
         if again && let Err(error) = cluster.expect_end(&identity.name) {
             log(format_args!(
                 "{name}: cannot tell the cluster to restart it, so if its shutdown takes longer than this command, the guest stays off: {error:#}"
@@ -47,7 +49,7 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
     if row.is_half_moved() {
         return Err(No(format!(
             "{name}: is the leftover of a migration that broke: {}",
-            whereabouts::here(name, &row)
+            whereabouts::describe_row(name, &row)
         ))
         .into());
     }
@@ -57,7 +59,7 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
         // xl's failure does not matter if the domain has ended meanwhile.
         if let Some(row) = context.xl.find(identity)?.first() {
             let seconds = started.elapsed().as_secs();
-            let seen = whereabouts::here(name, row);
+            let seen = whereabouts::describe_row(name, row);
             let end = if whereabouts::Condition::of(row).needs_destroy() { "" } else { "; xen-domctl destroy ends it" };
             return Err(error.context(format!("{name}: has not shut down after {seconds} s: {seen}{end}")));
         }
@@ -69,7 +71,8 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
         None => Ok(()),
         Some(_) if left.iter().any(|left| left.id == row.id) => context.xl.destroy(identity),
         Some(row) => {
-            Err(No(format!("{name}: has rebooted instead of shutting down: {}", whereabouts::here(name, row))).into())
+            Err(No(format!("{name}: has rebooted instead of shutting down: {}", whereabouts::describe_row(name, row)))
+                .into())
         }
     }
 }
@@ -89,7 +92,7 @@ pub fn await_removal(
 }
 
 pub fn destroy(context: &Context, name: &str, again: bool) -> anyhow::Result<Exit> {
-    let (run, name, guard) = context.guard_as_it_is(name)?;
+    let (run, name, guard) = context.guard_without_cleanup(name)?;
     unfinished::abandon(context, &run, &name, &guard)?;
     let mut cluster = context.cluster()?;
     // This lookup needs no quorum, so a running domain can be destroyed without quorum.
@@ -98,10 +101,10 @@ pub fn destroy(context: &Context, name: &str, again: bool) -> anyhow::Result<Exi
         cluster.take_saved(&name)?;
         cluster.discard_saved(&name)?;
     }
-    let command = (!again).then_some("destroy");
-    stop(context, (&run, &name), command, is_saved, |cluster, identity| {
+    let command = if again { None } else { Some("destroy") };
+    stop(context, &run, &name, command, is_saved, |cluster, identity| {
         let destroy = || enrolled::stopping(cluster, &identity.name, command, || context.xl.destroy(identity));
-        abandoning(context, identity, destroy)
+        while_failing_waiting_io(context, identity, destroy)
     })
 }
 
@@ -113,10 +116,10 @@ pub fn release_ended(context: &Context, name: &str, state: Wanted, why: &Reason)
     if is_saved {
         guard.mark_brief()?;
     }
-    let exit = stop(context, (&run, &name), None, is_saved, |cluster, identity| {
+    let exit = stop(context, &run, &name, None, is_saved, |cluster, identity| {
         enrolled::release_ended(context, cluster, identity, state, why)
     })?;
-    crate::history::happened(context, &name, Happening::Off { why: why.clone() });
+    crate::history::record_keeper_event(context, &name, Happening::Off { why: why.clone() });
     Ok(exit)
 }
 
@@ -129,14 +132,16 @@ pub fn release(context: &Context, name: &str) -> anyhow::Result<Exit> {
         ))
         .into());
     }
-    stop(context, (&run, &name), None, true, |_, identity| enrolled::clear_ended(context, identity))
+    let is_saved = true;
+    stop(context, &run, &name, None, is_saved, |_, identity| enrolled::clear_ended(context, identity))
 }
 
 /// Ends a domain with `end`, and then frees its volumes and its lock. The caller has the domain's guard. `command`
 /// names the user's command, recorded as the reason for the stop. A domain that `was_saved` has no note any more.
 fn stop(
     context: &Context,
-    (run, name): (&RunDir, &str),
+    run: &RunDir,
+    name: &str,
     command: Option<&str>,
     was_saved: bool,
     end: impl FnOnce(&mut Cluster, &Identity) -> anyhow::Result<()>,
@@ -157,7 +162,7 @@ fn stop(
         let note = run.config(name);
         log(format_args!("{name}: its configuration is not in {}; its volumes stay as they are", note.display()));
     }
-    abandoning(context, &identity, || free_volumes(context, run, name))
+    while_failing_waiting_io(context, &identity, || free_volumes(context, run, name))
         .context(format!("{name} has ended, but its lock is not released"))?;
     // A saved domain keeps the record of its volumes, because a restore needs it.
     if cluster.last_seen_saved(name).is_none() {

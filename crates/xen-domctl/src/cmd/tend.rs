@@ -1,5 +1,8 @@
-//! Does the work of xl's monitor process for a domain whose monitor has ended. Up to Xen 4.19 the monitor ends when its
-//! guest is suspended, even if the save or the migration then fails. xen-keeper runs this command.
+//! `xen-domctl tend`, a hidden command that xen-keeper runs. It cleans up after a killed command, and does the work of
+//! xl's monitor process if that has ended.
+//!
+//! The monitor removes or restarts a domain whose guest has shut down. Up to Xen 4.19 it ends when its guest is
+//! suspended, even if the save or the migration then fails.
 
 use std::fs;
 use std::path::Path;
@@ -22,7 +25,7 @@ const DUMPS: &str = "/var/lib/xen/dump";
 /// What is to be done for a domain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Due {
-    /// The guest has shut down.
+    /// The guest has shut down. Its domain file says whether its memory is dumped, and whether it starts again.
     End { dumps: bool, restarts: bool },
     /// The domain has rebooted, and xl has given it the name that it had before a rename.
     Name,
@@ -33,14 +36,21 @@ pub enum Due {
 #[must_use]
 pub fn due(run: &RunDir, name: &str, row: &Row, is_enrolled: bool) -> Option<Due> {
     if !row.has_ended() {
-        let has_former_name = row.name != name && run.marked(name, Mark::FormerName)? == row.name;
-        return has_former_name.then_some(Due::Name);
+        let has_former_name =
+            row.name != name && run.marked(name, Mark::FormerName).is_some_and(|former| former == row.name);
+        return if has_former_name { Some(Due::Name) } else { None };
     }
     let reason = *row.state.as_bytes().get(4)?;
-    if (is_enrolled && reason != b'r') || monitor::of(name).ok()?.is_some() {
+    let is_reboot = reason == b'r';
+    if is_enrolled && !is_reboot {
         return None;
     }
-    after_end(&run.read(name).ok()??, reason)
+    let has_no_monitor = matches!(monitor::of(name), Ok(None));
+    if !has_no_monitor {
+        return None;
+    }
+    let Ok(Some(domain)) = run.read(name) else { return None };
+    after_end(&domain, reason)
 }
 
 /// The action from the domain file's `on_*` keys, or xl's default. `reason` is the fifth letter of xl's state.
@@ -63,7 +73,7 @@ fn after_end(domain: &Domain, reason: u8) -> Option<Due> {
 
 /// Cleans up after a killed command, or does the work that [`due`] finds.
 pub fn tend(context: &Context, typed: &str) -> anyhow::Result<Exit> {
-    let (run, name, guard) = context.guard_as_it_is(typed)?;
+    let (run, name, guard) = context.guard_without_cleanup(typed)?;
     guard.mark_brief()?;
     if run.marked(&name, Mark::Work).is_some() {
         crate::unfinished::take_over(context, &run, &name, &guard)?;
@@ -79,7 +89,7 @@ pub fn tend(context: &Context, typed: &str) -> anyhow::Result<Exit> {
     if running.cluster.require_ours(&running.name)?.offered_to.is_some() && has_stayed(&running.row) {
         killed::withdraw_offer(&mut running.cluster, &running.name)?;
     }
-    see_to(context, &mut running)?;
+    do_due_work(context, &mut running)?;
     Ok(Exit::Ok)
 }
 
@@ -89,9 +99,10 @@ pub fn has_stayed(row: &Row) -> bool {
     !row.is_half_moved() && !row.state.contains('s')
 }
 
-pub fn see_to(context: &Context, running: &mut Running) -> anyhow::Result<()> {
+/// Does the work that [`due`] finds for the domain.
+pub fn do_due_work(context: &Context, running: &mut Running) -> anyhow::Result<()> {
     let name = running.name.clone();
-    let is_enrolled = running.cluster.enrolment(&name, true)?.is_some();
+    let is_enrolled = running.cluster.last_seen_enrolment(&name)?.is_some();
     match due(&running.run, &name, &running.row, is_enrolled) {
         None => Ok(()),
         Some(Due::Name) => context.xl.rename(running.row.id, &name),

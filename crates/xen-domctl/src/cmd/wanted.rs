@@ -32,6 +32,7 @@ pub struct Order {
     json: bool,
 }
 
+/// Which of the three commands was typed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wish {
     Start,
@@ -43,9 +44,9 @@ pub fn want(context: &Context, order: &Order, wish: Wish) -> anyhow::Result<Exit
     let name = &order.domain;
     let began = Instant::now();
     xen_host::domain::check_name(name).map_err(anyhow::Error::msg)?;
-    let (changed, asked) = write(&mut context.cluster()?, order, wish, began)?;
+    let Written { changed, asked } = write(&mut context.cluster()?, order, wish, began)?;
     if changed {
-        history::typed(context, name);
+        history::record_command(context, name);
     }
     let host = watch(context, order, wish, asked, began)?;
     if changed && wish == Wish::Start {
@@ -57,6 +58,15 @@ pub fn want(context: &Context, order: &Order, wish: Wish) -> anyhow::Result<Exit
     Ok(Exit::Ok)
 }
 
+/// What [`write()`] has done.
+struct Written {
+    /// The enrolment has changed.
+    changed: bool,
+    /// The run of the domain that is asked to end, by the time at which its host got the lock. `None`: no run is to
+    /// end.
+    asked: Option<u64>,
+}
+
 fn enrolled<'a>(situation: &'a Situation, name: &str) -> Result<&'a Keyed<Enrolment>, No> {
     let found = situation.domains.get(name).filter(|it| it.value.why != Reason::BeingEnrolled);
     found.ok_or_else(|| {
@@ -64,8 +74,8 @@ fn enrolled<'a>(situation: &'a Situation, name: &str) -> Result<&'a Keyed<Enrolm
     })
 }
 
-/// Returns whether the enrolment has changed, and the run that is to end.
-fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> anyhow::Result<(bool, Option<u64>)> {
+/// Writes the wanted state to the enrolment.
+fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> anyhow::Result<Written> {
     let name = &order.domain;
     cluster.catch_up()?;
     loop {
@@ -77,9 +87,10 @@ fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> an
         }
         refuse_paused(&situation, name)?;
 
-        // A guest that is shutting down cannot be called back, so a start then becomes a restart, unless the guest is deaf.
-        let takes_back = wish == Wish::Start && situation.is_deaf(name);
-        let must_end = wish != Wish::Start || (situation.is_asked_to_end(name) && !takes_back);
+        // A guest that is shutting down cannot be called back, so a start then becomes a restart. But if the guest
+        // ignores the request to shut down, a start withdraws that request.
+        let withdraws_request = wish == Wish::Start && situation.is_deaf(name);
+        let must_end = wish != Wish::Start || (situation.is_asked_to_end(name) && !withdraws_request);
         let ending = if must_end { holder } else { None };
         if let Some(holder) = ending.filter(|holder| situation.is_member(&holder.node)) {
             check_keeper(&situation, name, &holder.node)?;
@@ -103,18 +114,18 @@ fn write(cluster: &mut Cluster, order: &Order, wish: Wish, began: Instant) -> an
         let asked = ending.map(|holder| holder.since);
         // A new revision of the enrolment ends the keepers' pauses between their tries.
         let retries = wish != Wish::Stop && !situation.is_started(name) && situation.refusal(name).is_some();
-        let is_asked_already = (asked.is_none() && !takes_back) || asked == former.asked;
+        let is_asked_already = (asked.is_none() && !withdraws_request) || asked == former.asked;
         if former.state == state && !retries && is_asked_already {
-            return Ok((false, asked));
+            return Ok(Written { changed: false, asked });
         }
         let value = serde_json::to_string(&Enrolment { state, why, asked, ..former.clone() })?;
         if cluster.replace(keys::domain(name), Some(value), *revision)? {
-            if takes_back {
+            if withdraws_request {
                 log(format_args!(
                     "{name}: was asked to shut down before; if it is only slow to shut down, it will stay off: then start it again"
                 ));
             }
-            return Ok((true, asked));
+            return Ok(Written { changed: true, asked });
         }
     }
 }
@@ -158,7 +169,7 @@ fn refusal(situation: &Situation, name: &str, enrolment: &Enrolment) -> Option<S
     (hindrances.len() == situation.nodes.len()).then(|| format!("no host can start it: {}", hindrances.join("; ")))
 }
 
-/// Waits for the result, and returns the domain's host.
+/// Waits for the result, and returns the domain's host. `None`: the domain has stopped. `asked` is as in [`Written`].
 fn watch(
     context: &Context,
     order: &Order,
@@ -197,7 +208,7 @@ fn watch(
             }
             // A start or a move was under way.
             Some(_) if wish == Wish::Stop || has_moved => {
-                (_, asked) = write(&mut cluster, order, wish, began)?;
+                asked = write(&mut cluster, order, wish, began)?.asked;
                 has_moved = false;
                 continue;
             }

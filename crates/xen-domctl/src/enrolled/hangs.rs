@@ -19,6 +19,7 @@ const LAST_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// `id` is the domain's id in xl's table. The domain must be suspended, unless its probe `is_silent`.
 pub fn end_hung(context: &Context, typed: &str, id: u32, is_silent: bool) -> anyhow::Result<Exit> {
+    // A standby twin delays the guest's network output, which can make a healthy guest seem silent.
     let was_held = standby::holds_output(typed);
     let (run, name, _guard) = context.guard(typed)?;
     let refuse = |why: &str| Err(No(format!("{name}: is not restarted: {why}")).into());
@@ -30,7 +31,7 @@ pub fn end_hung(context: &Context, typed: &str, id: u32, is_silent: bool) -> any
     let why = match &context.xl.find(&identity)?[..] {
         [row] if row.id == id && (row.is_suspended() || row.is_half_moved()) => "stays suspended",
         [row] if row.id == id && is_silent && !row.is_paused() && !row.has_ended() => "does not answer its probe",
-        _ => return refuse(&context.seen(&run, &name)),
+        _ => return refuse(&context.describe_state(&run, &name)),
     };
     if let Some(held) = held_volume(&context.vg_tool.uses(&run.require(&name)?)?) {
         return refuse(&format!("{}: requests wait for its disk", held.volume));
@@ -41,7 +42,7 @@ pub fn end_hung(context: &Context, typed: &str, id: u32, is_silent: bool) -> any
     // the guest silent.
     let timeout = if was_held { standby::LONGEST_HOLD } else { LAST_PROBE_TIMEOUT };
     if (was_held || is_silent)
-        && let Some(probe) = cluster.enrolment(&name, true)?.and_then(|enrolled| enrolled.value.probe)
+        && let Some(probe) = cluster.last_seen_enrolment(&name)?.and_then(|enrolled| enrolled.value.probe)
         && TcpStream::connect_timeout(&probe, timeout).is_ok()
     {
         return refuse("it answers its probe again");
@@ -52,6 +53,6 @@ pub fn end_hung(context: &Context, typed: &str, id: u32, is_silent: bool) -> any
     log(format_args!("{name}: {why}; destroying it, so that it starts again"));
     run.mark(&name, Mark::Hung, "")?;
     context.xl.destroy(&identity)?;
-    crate::history::happened(context, &name, Happening::DestroyedForHang { how: why.into() });
+    crate::history::record_keeper_event(context, &name, Happening::DestroyedForHang { how: why.into() });
     Ok(Exit::Ok)
 }

@@ -13,7 +13,7 @@ pub mod strangers;
 pub mod twin;
 
 use anyhow::Context as _;
-use nines_proto::ctl::{ClientError, ErrorKind};
+use nines_proto::ctl::{ClientError, ErrorKind, KeyEntry};
 use nines_proto::records::{Enrolment, Keyed, Reason, Wanted, keys};
 
 use crate::cluster::{Cluster, about};
@@ -22,10 +22,23 @@ pub use starts::{admit, check_memory, completed, file, started};
 pub use stops::{cancel, clear_ended, release_ended, stopping};
 
 impl Cluster {
-    /// The enrolment of a domain, if it has one. With `stale`, reads this host's last view, which needs no quorum.
-    pub fn enrolment(&mut self, domain: &str, stale: bool) -> anyhow::Result<Option<Keyed<Enrolment>>> {
+    /// The present enrolment of a domain. This needs quorum. `None`: the domain is not enrolled.
+    pub fn enrolment(&mut self, domain: &str) -> anyhow::Result<Option<Keyed<Enrolment>>> {
+        self.read_enrolment(domain, Self::current_key)
+    }
+
+    /// As [`Self::enrolment`], but as this host has last seen it, which needs no quorum.
+    pub fn last_seen_enrolment(&mut self, domain: &str) -> anyhow::Result<Option<Keyed<Enrolment>>> {
+        self.read_enrolment(domain, Self::last_seen_key)
+    }
+
+    fn read_enrolment(
+        &mut self,
+        domain: &str,
+        read_key: impl FnOnce(&mut Self, &str) -> Result<Option<KeyEntry>, ClientError>,
+    ) -> anyhow::Result<Option<Keyed<Enrolment>>> {
         let key = keys::domain(domain);
-        let (_, entry) = self.client.get(&key, stale).map_err(|error| about(&key, error))?;
+        let entry = read_key(self, &key).map_err(|error| about(&key, error))?;
         let Some(entry) = entry else { return Ok(None) };
         let value = serde_json::from_str(&entry.value)
             .with_context(|| format!("the cluster's record {key}: cannot be read"))?;
@@ -51,11 +64,10 @@ impl Cluster {
             return Ok(());
         }
         loop {
-            let enrolled = self.enrolment(domain, false)?;
+            let enrolled = self.enrolment(domain)?;
             let holder = self.holder(domain)?;
-            let (Some(Keyed { revision, value }), Some(holder)) = (enrolled, holder) else {
-                return Ok(());
-            };
+            let Some(Keyed { revision, value }) = enrolled else { return Ok(()) };
+            let Some(holder) = holder else { return Ok(()) };
             let value = Enrolment { asked: Some(holder.since), ..value };
             if self.replace(keys::domain(domain), Some(serde_json::to_string(&value)?), revision)? {
                 return Ok(());
@@ -66,7 +78,7 @@ impl Cluster {
     /// Sets whether an enrolled domain should run. Returns whether the state has changed.
     pub fn want(&mut self, domain: &str, state: Wanted, why: &Reason) -> anyhow::Result<bool> {
         loop {
-            let Some(Keyed { revision, value: mut enrolment }) = self.enrolment(domain, false)? else {
+            let Some(Keyed { revision, value: mut enrolment }) = self.enrolment(domain)? else {
                 return Ok(false);
             };
             // An `enroll` that is under way must notice that a person has stopped the domain meanwhile.

@@ -1,4 +1,5 @@
-//! Domain files that were written for a single host, such as those of xen-tools.
+//! Adapts domain files that were written for a single host, such as those of xen-tools, when they are enrolled. It
+//! overrides settings that conflict with the cluster, and warns of what the cluster cannot do for such a domain.
 
 use nines_cli::log;
 use xen_host::domain::{Domain, is_pv_grub};
@@ -14,7 +15,7 @@ pub fn as_enrolled(text: &str) -> String {
         Value::Text(value) => Some(value.as_str()),
         _ => None,
     };
-    // The cluster restarts a crashed domain, after growing pauses. xl would make none.
+    // The cluster restarts a crashed domain itself, with growing delays. xl would restart it at once, for ever.
     let mut added: Vec<_> = ["on_crash", "on_watchdog"]
         .into_iter()
         .filter_map(|key| match get(key)? {

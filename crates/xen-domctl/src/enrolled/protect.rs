@@ -1,4 +1,5 @@
-//! `--protect`: each command that would destroy a disk's data asks here first. vg-tool has a check of its own.
+//! The option `--protect` of an enrolled domain, which guards its data against mistakes. Each command that would
+//! destroy a disk's data calls this file first, and is refused for such a domain. vg-tool has a check of its own.
 
 use anyhow::ensure;
 use nines_cli::No;
@@ -8,9 +9,9 @@ use super::rules::Rules;
 use crate::cluster::Cluster;
 
 impl Cluster {
-    /// `harm` is what the domain would meet, such as "removal".
+    /// Fails if the domain is protected. `harm` names the command's effect in the message, such as "removal".
     pub fn refuse_protected(&mut self, name: &str, harm: &str) -> anyhow::Result<()> {
-        let is_protected = self.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.protect);
+        let is_protected = self.enrolment(name)?.is_some_and(|enrolled| enrolled.value.protect);
         ensure!(!is_protected, refusal(name, harm));
         Ok(())
     }
@@ -19,9 +20,10 @@ impl Cluster {
     /// enrolment, which a domain with a lost disk or host may fail just when it needs a restore.
     pub fn switch_protection(&mut self, name: &str, rules: &Rules) -> anyhow::Result<bool> {
         loop {
-            let Some(Keyed { revision, value: former }) = self.enrolment(name, false)? else { return Ok(false) };
+            let Some(Keyed { revision, value: former }) = self.enrolment(name)? else { return Ok(false) };
             let new = rules.applied_to(Some(&former));
-            if new != (Enrolment { protect: !former.protect, ..former }) {
+            let only_switched = Enrolment { protect: !former.protect, ..former };
+            if new != only_switched {
                 return Ok(false);
             }
             if self.replace(keys::domain(name), Some(serde_json::to_string(&new)?), revision)? {

@@ -14,13 +14,13 @@ const MAX_NAMED_DOMAINS: usize = 5;
 /// Refuses to enroll a domain if it or other domains would fit on no host after the loss of a host.
 pub fn check_place(situation: &Situation, name: &str, enrolment: &Enrolment) -> Result<(), No> {
     let verb = if situation.domains.contains_key(name) { "changed" } else { "enrolled" };
-    let silent = |(_, node): &(&String, &Node)| node.state == MemberState::Member && node.report.is_none();
-    let silent: Vec<_> = situation.nodes.iter().filter(silent).map(|(name, _)| name.as_str()).collect();
+    let lacks_report = |(_, node): &(&String, &Node)| node.state == MemberState::Member && node.report.is_none();
+    let silent: Vec<_> = situation.nodes.iter().filter(lacks_report).map(|(name, _)| name.as_str()).collect();
     let hint = if silent.is_empty() { String::new() } else { format!(" (no xen-keeper on {})", silent.join(", ")) };
     if situation.nodes.values().all(|node| node.report.is_none()) {
         return Err(No(format!("{name}: not {verb}: no host would start it{hint}")));
     }
-    match crowd(situation, name, enrolment) {
+    match displaced_by(situation, name, enrolment) {
         None => Ok(()),
         Some(victims) => Err(No(format!(
             "{name}: not {verb}: {victims}{hint}; --best-effort reserves no failover memory for {name}"
@@ -28,17 +28,17 @@ pub fn check_place(situation: &Situation, name: &str, enrolment: &Enrolment) -> 
     }
 }
 
-/// Names the domains that would fit on no host because of the domain `name`.
-fn crowd(situation: &Situation, name: &str, enrolment: &Enrolment) -> Option<String> {
-    named(&situation.crowded_out_by(name, enrolment))
+/// A text that names the domains which would fit on no host because of the domain `name`. `None`: all fit.
+fn displaced_by(situation: &Situation, name: &str, enrolment: &Enrolment) -> Option<String> {
+    describe_victims(&situation.crowded_out_by(name, enrolment))
 }
 
-/// Names the domains that fit on some host in `now`, and on no host in `next`.
+/// A text that names the domains which fit on some host in `now`, and on no host in `next`. `None`: there are none.
 pub fn displaced(now: &Situation, next: Situation) -> Option<String> {
-    named(&now.clone().crowded_out_in(next))
+    describe_victims(&now.clone().crowded_out_in(next))
 }
 
-fn named<'a>(victims: impl IntoIterator<Item = &'a Exposure>) -> Option<String> {
+fn describe_victims<'a>(victims: impl IntoIterator<Item = &'a Exposure>) -> Option<String> {
     let told = |victim: &Exposure| match &victim.lost {
         Some(lost) => format!("{} would fit on no host if {lost} were lost", victim.domain),
         None => format!("{} fits on no host", victim.domain),
@@ -50,7 +50,7 @@ fn named<'a>(victims: impl IntoIterator<Item = &'a Exposure>) -> Option<String> 
 /// Refuses to grow an enrolled domain to `size` MiB if some domain would then fit nowhere after the loss of a host.
 pub fn check_growth(cluster: &mut Cluster, name: &str, size: u64) -> anyhow::Result<()> {
     let grows = |enrolled: Keyed<Enrolment>| !enrolled.value.best_effort && size > enrolled.value.memory;
-    if !cluster.enrolment(name, true)?.is_some_and(grows) {
+    if !cluster.last_seen_enrolment(name)?.is_some_and(grows) {
         return Ok(());
     }
     let now = cluster.situation()?;
@@ -83,7 +83,7 @@ pub fn note_growth(cluster: &mut Cluster, more: u64) -> anyhow::Result<()> {
 pub fn warn_if_crowded(context: &Context, name: &str) -> anyhow::Result<()> {
     let situation = context.cluster()?.situation()?;
     let enrolled = situation.domains.get(name).filter(|enrolled| !enrolled.value.best_effort);
-    if let Some(victims) = enrolled.and_then(|enrolled| crowd(&situation, name, &enrolled.value)) {
+    if let Some(victims) = enrolled.and_then(|enrolled| displaced_by(&situation, name, &enrolled.value)) {
         log(format_args!("{name}: leaves too little memory: {victims}"));
     }
     Ok(())

@@ -9,8 +9,11 @@ use nines_proto::records::{Enrolment, NEVER};
 use xen_host::pause::parse_limit;
 use xen_plan::Situation;
 
-const CLASS: u32 = 5;
-const DELAY: u64 = 120;
+/// The default of `--class`.
+const DEFAULT_CLASS: u32 = 5;
+/// The default of `--delay`, in seconds.
+const DEFAULT_DELAY: u64 = 120;
+/// The units of `--disk-rate`, each with its power of two.
 const UNITS: [(&str, u32); 3] = [("g", 30), ("m", 20), ("k", 10)];
 /// Below this, one request of a guest would take seconds.
 const LEAST_RATE: u64 = 64 << 10;
@@ -108,7 +111,7 @@ fn with_unit(bytes: u64) -> String {
 impl Rules {
     /// Applies these options to the `former` enrolment, or to the defaults if there is none.
     pub fn applied_to(&self, former: Option<&Enrolment>) -> Enrolment {
-        let new = Enrolment { class: CLASS, delay: DELAY, ..Enrolment::default() };
+        let new = Enrolment { class: DEFAULT_CLASS, delay: DEFAULT_DELAY, ..Enrolment::default() };
         let former = former.unwrap_or(&new);
         let base = |rule| if self.reset.contains(&rule) || self.reset.contains(&Rule::All) { &new } else { former };
         Enrolment {
@@ -171,8 +174,8 @@ pub fn typed(enrolment: &Enrolment) -> Option<String> {
     let options = [
         (!prefer.is_empty()).then(|| format!("--prefer {}", prefer.join(","))),
         (!apart.is_empty()).then(|| format!("--apart {}", apart.join(","))),
-        (*class != CLASS).then(|| format!("--class {class}")),
-        (*delay != DELAY).then(|| format!("--delay {delay}")),
+        (*class != DEFAULT_CLASS).then(|| format!("--class {class}")),
+        (*delay != DEFAULT_DELAY).then(|| format!("--delay {delay}")),
         probe.map(|probe| format!("--probe {probe}")),
         probe_restart.map(|seconds| format!("--probe-restart {seconds}")),
         enrolment.max_pause_ms.map(|limit| format!("--max-pause {}", limit as f64 / 1000.0)),

@@ -12,14 +12,17 @@ use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::names::look_up;
 
-/// The enrolled file of the domain named `typed`. `None`: no such domain is enrolled, or `typed` is a file's path.
+/// The cluster's key and the enrolled text of the domain named `typed`. `None`: no such domain is enrolled, or `typed`
+/// is a file's path.
 pub fn file(context: &Context, typed: &Path) -> anyhow::Result<Option<(PathBuf, Vec<u8>)>> {
-    let name = typed.to_str().filter(|name| !typed.is_file() && domain::check_name(name).is_ok());
-    let Some(name) = name else { return Ok(None) };
-    let Some(enrolled) = context.cluster()?.enrolment(name, true)? else { return Ok(None) };
+    let Some(name) = typed.to_str() else { return Ok(None) };
+    if typed.is_file() || domain::check_name(name).is_err() {
+        return Ok(None);
+    }
+    let Some(enrolled) = context.cluster()?.last_seen_enrolment(name)? else { return Ok(None) };
     let text = enrolled.value.file.into_bytes();
     if let Ok(path) = look_up(typed)
-        && !context.kept
+        && !context.is_for_keeper
         && !enrolled.value.edited
     {
         compare(name, &path, &text);
@@ -34,8 +37,9 @@ pub fn completed(context: &Context, name: &str, bytes: &[u8]) -> Option<String> 
     if completed == text {
         return None;
     }
-    let enrolled = context.cluster().ok()?.enrolment(name, true).ok()??;
-    (enrolled.value.file == completed).then_some(completed)
+    let mut cluster = context.cluster().ok()?;
+    let Ok(Some(enrolled)) = cluster.last_seen_enrolment(name) else { return None };
+    if enrolled.value.file == completed { Some(completed) } else { None }
 }
 
 /// Warns if a file is not the one that its domain was enrolled with.
@@ -51,7 +55,7 @@ fn compare(name: &str, path: &Path, enrolled: &[u8]) {
 /// Called after a failed start. Fails if this host has too little free memory, which is not the domain's fault.
 pub fn check_memory(context: &Context, file: &Path) -> anyhow::Result<()> {
     let name = file.to_str().unwrap_or_default();
-    let Some(enrolled) = context.cluster()?.enrolment(name, true)? else { return Ok(()) };
+    let Some(enrolled) = context.cluster()?.last_seen_enrolment(name)? else { return Ok(()) };
     let needed = enrolled.value.takes();
     let free = memory::Memory::of_host()?.free;
     if needed <= free {
@@ -63,7 +67,7 @@ pub fn check_memory(context: &Context, file: &Path) -> anyhow::Result<()> {
 /// Checks, under the domain's lock, that this host accepts domains and that a start by a keeper is still wanted.
 pub fn admit(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
     cluster.refuse_own_maintenance(name)?;
-    if !context.kept || cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.state == Wanted::Up) {
+    if !context.is_for_keeper || cluster.enrolment(name)?.is_some_and(|enrolled| enrolled.value.state == Wanted::Up) {
         return Ok(());
     }
     Err(No(format!("{name}: is not started, because it was stopped or unenrolled meanwhile")).into())
@@ -74,7 +78,7 @@ pub fn admit(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow::Re
 pub fn started(context: &Context, name: &str, typed: &Path) {
     let resumed = context.cluster().map_err(anyhow::Error::from).and_then(|mut cluster| {
         // This lookup needs no quorum. For a domain that is not enrolled, no other request follows.
-        let Some(enrolled) = cluster.enrolment(name, true)? else { return Ok(false) };
+        let Some(enrolled) = cluster.last_seen_enrolment(name)? else { return Ok(false) };
         compare(name, typed, enrolled.value.file.as_bytes());
         if enrolled.value.state == Wanted::Up { Ok(false) } else { cluster.want(name, Wanted::Up, &Reason::None) }
     });

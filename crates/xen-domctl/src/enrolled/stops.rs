@@ -1,4 +1,5 @@
-//! `xen-domctl shutdown` and `destroy` for an enrolled domain, and the cleanup after such a domain ends by itself.
+//! What `xen-domctl shutdown` and `destroy` have to do in addition for an enrolled domain: they mark it as stopped, so
+//! that no keeper starts it again. This file also cleans up after such a domain has ended by itself.
 
 use nines_cli::{No, log};
 use nines_proto::records::{Reason, Wanted};
@@ -18,7 +19,7 @@ pub fn stopping(
     end: impl FnOnce() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let Some(command) = command else { return end() };
-    let enrolled = cluster.enrolment(name, true).ok().flatten().is_some();
+    let enrolled = cluster.last_seen_enrolment(name).ok().flatten().is_some();
     let why = Reason::Typed { command: command.into() };
     let mut marked = false;
     if enrolled {
@@ -42,7 +43,7 @@ pub fn stopping(
 
 /// Marks an enrolled domain that runs on no host as stopped. Returns true if nothing else has to be done.
 pub fn cancel(cluster: &mut Cluster, name: &str, command: &str) -> anyhow::Result<bool> {
-    if cluster.holder(name)?.is_some() || cluster.enrolment(name, true)?.is_none() {
+    if cluster.holder(name)?.is_some() || cluster.last_seen_enrolment(name)?.is_none() {
         return Ok(false);
     }
     let has_changed = cluster.want(name, Wanted::Stopped, &Reason::Typed { command: command.into() })?;
@@ -84,7 +85,7 @@ pub fn clear_ended(context: &Context, identity: &Identity) -> anyhow::Result<()>
     let rows = context.xl.find(identity)?;
     let name = &identity.name;
     if let Some(row) = rows.iter().find(|row| !row.has_ended()) {
-        return Err(No(format!("{name}: {}", whereabouts::here(name, row))).into());
+        return Err(No(format!("{name}: {}", whereabouts::describe_row(name, row))).into());
     }
     if rows.is_empty() {
         return Ok(());

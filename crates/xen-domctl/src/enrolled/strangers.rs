@@ -1,4 +1,6 @@
-//! The N+1 check for domains that are not enrolled. They must not take the memory that a failover needs.
+//! The N+1 check for domains that are not enrolled, which the hosts' reports call strangers. N+1 means that all
+//! enrolled domains still fit after the loss of any one host. A stranger that starts, moves or grows must not take the
+//! memory that such a failover needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,12 +16,12 @@ use crate::context::Context;
 /// A report lists at most this many domains that are not enrolled.
 const MAX_LISTED_DOMAINS: usize = 32;
 
-/// A domain that is about to run on a host with some memory, instead of where and how it runs now.
+/// A domain that is about to take memory on a host: it starts there, moves there, or grows.
 pub struct Arrival<'a> {
     pub name: &'a str,
     /// `None`: this host.
     pub host: Option<&'a str>,
-    /// In MiB.
+    /// All memory that the domain will have there, in MiB.
     pub memory: u64,
 }
 
@@ -27,9 +29,10 @@ pub struct Arrival<'a> {
 pub struct Crowding;
 
 impl Arrival<'_> {
-    /// Refuses the arrival if it would end N+1, unless the domain is enrolled or declared best-effort.
+    /// Refuses the arrival if it would end N+1, unless the domain is enrolled or declared best-effort. Returns
+    /// [`Crowding`] if the arrival is allowed although it leaves too little memory. The caller then publishes that.
     pub fn admit(&self, context: &Context, cluster: &mut Cluster) -> anyhow::Result<Option<Crowding>> {
-        if context.kept {
+        if context.is_for_keeper {
             return Ok(None);
         }
         let name = self.name;
@@ -44,18 +47,18 @@ impl Arrival<'_> {
         let mut next = now.clone();
         let holder = if now.saved.contains_key(name) { None } else { now.held.get(name) };
         if let Some(report) = holder.and_then(|holder| report_of(&mut next, &holder.node)) {
-            report.room = report.room.saturating_add(registered(&records, name));
+            report.room = report.room.saturating_add(registered_memory(&records, name));
         }
         if let Some(report) = report_of(&mut next, &host) {
-            report.room = report.room.saturating_sub(takes(self.memory));
+            report.room = report.room.saturating_sub(host_memory_for(self.memory));
         }
         let Some(victims) = displaced(&now, next) else { return Ok(None) };
 
-        let makes_way = self.host.is_some() && now.is_in_maintenance(&now.node);
+        let leaves_for_maintenance = self.host.is_some() && now.is_in_maintenance(&now.node);
         // While N+1 does not hold anyway, as with a host down, a refusal would only add to the outage.
-        let has_held = now.exposures().iter().all(|exposure| exposure.gap != Gap::Host || exposure.lost.is_none());
+        let held_before = now.exposures().iter().all(|exposure| exposure.gap != Gap::Host || exposure.lost.is_none());
         ensure!(
-            context.is_best_effort || makes_way || !has_held,
+            context.is_best_effort || leaves_for_maintenance || !held_before,
             No(format!("{name}: would take the memory for a failover: {victims}; --best-effort accepts that"))
         );
         log(format_args!("{name}: leaves too little memory: {victims}"));
@@ -100,12 +103,12 @@ fn bring_up_to_date(situation: &mut Situation, records: &BTreeMap<String, Keyed<
         let (staying, gone): (_, BTreeSet<_>) = std::mem::take(&mut report.strangers).into_iter().partition(has_memory);
         report.strangers = staying;
         for name in &gone {
-            report.room = report.room.saturating_add(registered(records, name));
+            report.room = report.room.saturating_add(registered_memory(records, name));
         }
         for name in situation.held.keys().filter(|name| has_memory(name) && !situation.domains.contains_key(*name)) {
             if report.strangers.len() < MAX_LISTED_DOMAINS && !report.strangers.contains(name) {
                 report.strangers.insert(name.clone());
-                report.room = report.room.saturating_sub(registered(records, name));
+                report.room = report.room.saturating_sub(registered_memory(records, name));
             }
         }
     }
@@ -116,10 +119,11 @@ fn report_of<'a>(situation: &'a mut Situation, host: &str) -> Option<&'a mut Rep
 }
 
 /// The host memory that the domain took at its last start or `mem-set`, in MiB.
-fn registered(records: &BTreeMap<String, Keyed<Registration>>, name: &str) -> u64 {
-    records.get(name).and_then(|record| record.value.memory).map_or(0, takes)
+fn registered_memory(records: &BTreeMap<String, Keyed<Registration>>, name: &str) -> u64 {
+    records.get(name).and_then(|record| record.value.memory).map_or(0, host_memory_for)
 }
 
-fn takes(memory: u64) -> u64 {
+/// The host memory that a guest with `memory` MiB takes, including Xen's overhead.
+fn host_memory_for(memory: u64) -> u64 {
     Enrolment { memory, vcpus: 1, ..Enrolment::default() }.takes()
 }

@@ -1,4 +1,5 @@
-//! Fails the requests that a domain has waiting, because a domain with pending requests cannot be destroyed.
+//! Lets a domain be destroyed while its I/O waits at a gate for a missing or full disk. Xen cannot remove a domain with
+//! pending requests, so this file makes those requests fail.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
@@ -16,9 +17,9 @@ use crate::context::Context;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Calls `end`, which ends the domain. Its requests are failed before that, and again and again meanwhile: a disk that is
-/// silent now fails later, and each part of a leg has a gate of its own.
-pub fn abandoning<T>(context: &Context, identity: &Identity, end: impl FnOnce() -> T) -> T {
+/// Calls `end`, which ends the domain. The domain's waiting requests are failed before that, and then once a second.
+/// One pass is not enough: a disk that is silent now fails later, and each part of a leg has a gate of its own.
+pub fn while_failing_waiting_io<T>(context: &Context, identity: &Identity, end: impl FnOnce() -> T) -> T {
     let mut last_logged = String::new();
     let mut abandon = move || {
         let Err(error) = abandon(context, identity) else { return };
@@ -43,8 +44,9 @@ pub fn abandoning<T>(context: &Context, identity: &Identity, end: impl FnOnce() 
     })
 }
 
-/// The domain is paused first. Otherwise its guest would see the errors and drop that copy, although the loss is not
-/// recorded. The gate of a volume that another domain of this host uses keeps its requests.
+/// Fails the domain's waiting requests once. The domain is paused first. Otherwise its guest would see the errors and
+/// drop that copy, although the loss is not recorded. The gate of a volume that another domain of this host uses keeps
+/// its requests.
 fn abandon(context: &Context, identity: &Identity) -> anyhow::Result<()> {
     // A host without device-mapper has no gates.
     let Ok(control) = Control::open() else { return Ok(()) };
@@ -61,12 +63,16 @@ fn abandon(context: &Context, identity: &Identity) -> anyhow::Result<()> {
     let Some(domain) = run.read(name)? else { return Ok(()) };
     let volumes = context.vg_tool.uses(&domain)?;
     let user = |gate: &Gate| volumes.iter().find(|used| used.id == gate.id || gate.above().contains(&used.id));
-    let mut waiting: Vec<(&Use, &Gate)> = gates.iter().filter_map(|gate| Some((user(gate)?, gate))).collect();
+    let mut waiting: Vec<(&Use, &Gate)> = Vec::new();
+    for gate in &gates {
+        if let Some(used) = user(gate) {
+            waiting.push((used, gate));
+        }
+    }
     for other in run.domains()?.iter().filter(|other| *other != name) {
         // A leg may also lie below a snapshot that another domain uses.
-        if waiting.iter().any(|(used, gate)| used.access != Access::Write || used.id != gate.id)
-            && let Some(other) = run.read(other)?
-        {
+        let may_be_shared = waiting.iter().any(|(used, gate)| used.access != Access::Write || used.id != gate.id);
+        if may_be_shared && let Some(other) = run.read(other)? {
             let theirs = context.vg_tool.uses(&other)?;
             waiting.retain(|(_, gate)| {
                 theirs.iter().all(|their| their.id != gate.id && !gate.above().contains(&their.id))
@@ -80,7 +86,7 @@ fn abandon(context: &Context, identity: &Identity) -> anyhow::Result<()> {
             failed.with_context(|| used.volume.to_string())?;
         }
     }
-    name_sharers(context, &run, name, &volumes, &below)
+    refuse_if_pool_is_shared(context, &run, name, &volumes, &below)
 }
 
 /// Returns whether the guest stands still now. It does if xl has removed the domain, whose requests may still wait and
@@ -94,7 +100,13 @@ fn pause_if_listed(context: &Context, identity: &Identity) -> anyhow::Result<boo
 
 /// Fails with the names of the other domains that wait at one of the gates `below` these `volumes`. A gate cannot fail
 /// only some of its requests, and a pool that sees an error drops the changes that it has not committed yet.
-fn name_sharers(context: &Context, run: &RunDir, name: &str, volumes: &[Use], below: &[Gate]) -> anyhow::Result<()> {
+fn refuse_if_pool_is_shared(
+    context: &Context,
+    run: &RunDir,
+    name: &str,
+    volumes: &[Use],
+    below: &[Gate],
+) -> anyhow::Result<()> {
     let has_any = |ids: &[String], volumes: &[Use]| volumes.iter().any(|used| ids.contains(&used.id));
     let shared: Vec<_> = below.iter().map(Gate::above).filter(|ids| has_any(ids, volumes)).flatten().collect();
     let mut sharers = Vec::new();

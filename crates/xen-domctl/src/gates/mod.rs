@@ -1,4 +1,7 @@
-//! The gates in front of a domain's volumes, see [`replica::gate`].
+//! Finds the gates in front of a domain's volumes. A gate is a device-mapper device that queues failed requests, so
+//! that the guest does not see the error: see [`replica::gate`].
+//!
+//! A gate is called closed if requests do not pass it: it queues them after an error, or it has been told to fail them.
 
 pub mod abandon;
 
@@ -31,8 +34,15 @@ pub fn all_gates() -> Vec<Gate> {
 pub fn gates(volumes: &[Use]) -> Vec<(&Use, Gate)> {
     // Neither an inactive volume nor a raid1 has one. Then the gates of all other guests need not be read.
     let Ok(control) = Control::open() else { return Vec::new() };
-    if volumes.iter().all(|used| matches!(control.status(By::Uuid(&format!("LVM-{}{BEHIND}", used.id))), Ok(None))) {
+    let has_no_gate = |used: &Use| matches!(control.status(By::Uuid(&format!("LVM-{}{BEHIND}", used.id))), Ok(None));
+    if volumes.iter().all(has_no_gate) {
         return Vec::new();
     }
-    all_gates().into_iter().filter_map(|gate| Some((volumes.iter().find(|used| used.id == gate.id)?, gate))).collect()
+    let mut found = Vec::new();
+    for gate in all_gates() {
+        if let Some(used) = volumes.iter().find(|used| used.id == gate.id) {
+            found.push((used, gate));
+        }
+    }
+    found
 }

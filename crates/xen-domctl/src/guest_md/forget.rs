@@ -1,4 +1,5 @@
-//! `xen-domctl copies DOMAIN --forget`: removes the record of a domain that is deleted.
+//! `xen-domctl copies DOMAIN --forget`: deletes the cluster's record of which mirror copies of a domain are in sync. It
+//! is for a domain that is deleted, or has no mirror any more.
 
 use anyhow::Context as _;
 use nines_cli::{Exit, No, log};
@@ -11,7 +12,7 @@ use crate::context::Context;
 pub fn forget(context: &Context, domain: &str) -> anyhow::Result<Exit> {
     let mut cluster = context.cluster()?;
     let key = keys::copies(domain);
-    let (_, Some(entry)) = cluster.client.get(&key, false)? else {
+    let Some(entry) = cluster.current_key(&key)? else {
         return Err(No(format!("{domain}: there is no record of its copies")).into());
     };
     // The local lock table is at least as new as the key that was just read. If the domain starts after this check, its

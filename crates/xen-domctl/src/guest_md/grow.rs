@@ -10,7 +10,6 @@ use anyhow::Context as _;
 use md_format::Superblock;
 use nines_cli::{No, log, now};
 use nines_proto::records::copies::Copy;
-use nines_sys::blk::Disk;
 use nines_sys::dm::Control;
 use replica::KeeperLock;
 
@@ -20,6 +19,7 @@ use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::definition::copies;
 use crate::gates::all_gates;
+use crate::volume::open_to_read;
 
 /// The reason in the record of a half that is out of its mirror for this command. It is stored, and is the only mark of
 /// such a half, so it must not be reworded.
@@ -30,11 +30,13 @@ const RESYNC_START_TIMEOUT: Duration = Duration::from_secs(180);
 const RESYNC_STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Has `extend` make one half of a running guest's mirror `size` bytes long, and returns when the mirror is whole.
+/// Calls `extend`, which makes the half `volume` of the running domain `name` `size` bytes long. Returns when all
+/// halves of the mirror are in sync again.
 pub fn grow_half(
     context: &Context,
     cluster: &mut Cluster,
-    (name, volume): (&str, &str),
+    name: &str,
+    volume: &str,
     size: u64,
     extend: impl FnOnce() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
@@ -48,7 +50,7 @@ pub fn grow_half(
     let gate = gate.ok_or_else(|| {
         refusal("vg-keeper does not watch this copy: the copy's disk has failed, or vg-keeper does not run")
     })?;
-    let moved_superblock = Superblock::for_new_end(&Disk::open(&gate.device(), false, false)?, size)?;
+    let moved_superblock = Superblock::for_new_end(&open_to_read(&gate.device())?, size)?;
     if moved_superblock.is_none() {
         drop(guard);
         return extend();
@@ -60,8 +62,9 @@ pub fn grow_half(
     // The record may not know yet that the other half has failed. Reading its superblock shows that its disk works.
     let own = superblock(&gate.device())?;
     let works = |other: &Copy| {
-        let read = open_gate(other).and_then(|gate| superblock(&gate.device()).ok()?);
-        read.zip(own.as_ref()).is_some_and(|(other, own)| own.counts(&other) && !other.lacks_data())
+        let Some(gate) = open_gate(other) else { return false };
+        let Ok(Some(theirs)) = superblock(&gate.device()) else { return false };
+        own.as_ref().is_some_and(|own| own.counts(&theirs) && !theirs.lacks_data())
     };
     let others = copies(cluster, name)?.into_iter().filter(|other| other.array == half.array && other.id != half.id);
     let partner = others.into_iter().find(works).ok_or_else(|| refusal("no other copy works"))?;
@@ -128,7 +131,8 @@ fn wait_until_whole(context: &Context, cluster: &mut Cluster, name: &str, volume
 
         let is_ours = is_growing(&stale);
         let limit = if stale.fill.is_some() { RESYNC_STALL_TIMEOUT } else { RESYNC_START_TIMEOUT };
-        if context.is_interrupted() || (!is_ours && stale.fill.is_none()) || idle_since.elapsed() >= limit {
+        let is_stale_without_resync = !is_ours && stale.fill.is_none();
+        if context.is_interrupted() || is_stale_without_resync || idle_since.elapsed() >= limit {
             let why = if is_ours && stale.taken_back == Some(false) { NO_POLICY } else { "see xen-domctl copies" };
             return Err(No(format!("{name}: {} is not in sync; {why}", stale.volume)).into());
         }

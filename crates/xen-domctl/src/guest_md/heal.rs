@@ -13,7 +13,7 @@ use xen_host::domain::Domain;
 use xen_host::identity::Identity;
 use xen_host::notes::RunDir;
 
-use super::resync::Newest;
+use super::resync::ResyncSource;
 use crate::cluster::Cluster;
 use crate::cluster::late_writes::wait_for_late_writes;
 use crate::context::Context;
@@ -59,14 +59,15 @@ pub fn attach_stale(
     let mut failure = Ok(());
     let (status, entries, locks) = cluster.client.snapshot(keys::MAINTENANCE)?;
     let vacated = vacated(&status, &entries, &locks);
-    let is_back = |copy: &&Copy| !copy.is_in_sync() && !vacated.contains(&copy.home);
-    for copy in entry.record.copies.iter().filter(is_back) {
+    // Copies on a host that has been emptied for its maintenance stay stale.
+    let may_be_resynced = |copy: &&Copy| !copy.is_in_sync() && !vacated.contains(&copy.home);
+    for copy in entry.record.copies.iter().filter(may_be_resynced) {
         if only_one && (attached > 0 || gate(copy).is_some_and(|gate| gate.holds)) {
             continue;
         }
         let source = entry.record.partners(copy).filter_map(gate).find(|gate| !gate.failed && gate.holds);
         let newest = match source {
-            Some(gate) => Newest::read(gate.device())?,
+            Some(gate) => ResyncSource::read(gate.device())?,
             None => None,
         };
         let newest =
@@ -78,7 +79,8 @@ pub fn attach_stale(
             continue;
         }
         let overwrite = overwrite == Some(copy.volume.as_str());
-        match attach(context, (run, &mut cluster), (row.id, &mut domain), copy, &newest, overwrite) {
+        let guest = Guest { run, id: row.id, domain: &mut domain };
+        match attach(context, &mut cluster, guest, copy, &newest, overwrite) {
             Ok(()) => {
                 log(format_args!(
                     "{name}: has {} again; that copy is in sync when the guest has resynced it",
@@ -134,19 +136,29 @@ fn follow_name(
     Ok(new)
 }
 
+/// The running guest that gets a copy back.
+struct Guest<'a> {
+    run: &'a RunDir,
+    /// xl's id of the domain.
+    id: u32,
+    /// Its note, which is updated.
+    domain: &'a mut Domain,
+}
+
+/// Gives one stale copy back to the guest, prepared for a resync from `newest`.
 fn attach(
     context: &Context,
-    (run, cluster): (&RunDir, &mut Cluster),
-    (id, domain): (u32, &mut Domain),
+    cluster: &mut Cluster,
+    Guest { run, id, domain }: Guest<'_>,
     copy: &Copy,
-    newest: &Newest,
+    newest: &ResyncSource,
     overwrite: bool,
 ) -> anyhow::Result<()> {
     let copy = &follow_name(context, cluster, &domain.name, copy, overwrite)?;
     let used = Use::alone(copy.volume.parse().map_err(anyhow::Error::msg)?);
     // Detach first, so that the guest gets a new disk. Once a disk has failed a flush, the guest's front end sends it
     // no more flushes.
-    detach(context, run, (id, domain), copy)?;
+    detach(context, run, id, domain, copy)?;
     context.vg_tool.set(&used, Active::Exclusive, None)?;
     if let Err(error) = prepare_resync(cluster, &domain.name, &used, copy, newest, overwrite) {
         context.vg_tool.set(&used, Active::No, None)?;
@@ -160,7 +172,7 @@ fn attach(
     let attached = context.xl.attach(id, &copy.disk);
     if attached.is_err() {
         // If the gate stayed, vg-keeper would believe that the guest has this copy, and would not try again.
-        detach(context, run, (id, domain), copy)?;
+        detach(context, run, id, domain, copy)?;
     }
     attached
 }
@@ -171,7 +183,7 @@ fn prepare_resync(
     name: &str,
     used: &Use,
     copy: &Copy,
-    newest: &Newest,
+    newest: &ResyncSource,
     overwrite: bool,
 ) -> anyhow::Result<()> {
     wait_for_late_writes(std::slice::from_ref(used))?;
@@ -189,13 +201,13 @@ fn prepare_resync(
 
 /// Detaches the failed copies from domain `id` before it migrates. The destination may not have their disks. Also, the
 /// new gates there would let requests pass again before the guest has noticed the loss.
-pub fn detach_failed(context: &Context, run: &RunDir, (id, name): (u32, &str), record: &Record) -> anyhow::Result<()> {
+pub fn detach_failed(context: &Context, run: &RunDir, id: u32, name: &str, record: &Record) -> anyhow::Result<()> {
     let Some(mut domain) = run.read(name)? else { return Ok(()) };
     let gates = all_gates();
     let is_failed = |copy: &&Copy| !copy.is_in_sync() && !gates.iter().any(|gate| gate.id == copy.id && gate.holds);
     for copy in record.copies.iter().filter(is_failed) {
         if domain.disks.iter().any(|disk| disk.specification == copy.disk) {
-            detach(context, run, (id, &mut domain), copy).with_context(|| copy.volume.clone())?;
+            detach(context, run, id, &mut domain, copy).with_context(|| copy.volume.clone())?;
             log(format_args!("{name}: moves without {}, which is a stale copy", copy.volume));
         }
     }
@@ -203,7 +215,7 @@ pub fn detach_failed(context: &Context, run: &RunDir, (id, name): (u32, &str), r
 }
 
 /// Detaches a copy from the guest, if it is attached, and deactivates the volume.
-fn detach(context: &Context, run: &RunDir, (id, domain): (u32, &mut Domain), copy: &Copy) -> anyhow::Result<()> {
+fn detach(context: &Context, run: &RunDir, id: u32, domain: &mut Domain, copy: &Copy) -> anyhow::Result<()> {
     let vdev = disk::Disk::parse(&copy.disk).map_err(anyhow::Error::msg)?.vdev;
     if domain.disks.iter().any(|disk| disk.vdev == vdev) {
         // Ignore errors: xl also fails if the disk is detached already. The next step fails if the guest still has it.
@@ -224,5 +236,5 @@ pub fn take_away(context: &Context, run: &RunDir, name: &str, half: &Copy) -> an
     let rows = context.xl.find(&Identity::of(run, name)?)?;
     let [row] = &rows[..] else { return Err(No("the domain does not run".into()).into()) };
     let mut domain = run.require(name)?;
-    detach(context, run, (row.id, &mut domain), half)
+    detach(context, run, row.id, &mut domain, half)
 }

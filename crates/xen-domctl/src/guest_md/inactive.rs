@@ -10,16 +10,16 @@ use replica::guest_md::{State, Volume};
 use xen_host::domain::Domain;
 use xen_host::program::Program;
 
-use crate::volume::Surveyed;
+use crate::volume::VolumeDisk;
 
 /// How long a report of vg-tool may take.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Describes these volumes of the domain, each with its md superblock if it has one.
-pub fn volumes(domain: &Domain, surveyed: &[&Surveyed]) -> anyhow::Result<Vec<Volume>> {
+pub fn volumes(domain: &Domain, volume_disks: &[&VolumeDisk]) -> anyhow::Result<Vec<Volume>> {
     let layout = Layout::read()?;
-    let volume = |Surveyed { disk, on }: &Surveyed| {
-        let name = on.volume.to_string();
+    let volume = |VolumeDisk { disk, lv }: &VolumeDisk| {
+        let name = lv.volume.to_string();
         let disk = &domain.disks[*disk];
         let state = match layout.volume(&name) {
             _ if disk.access != Access::Write => State::Single,
@@ -29,9 +29,9 @@ pub fn volumes(domain: &Domain, surveyed: &[&Surveyed]) -> anyhow::Result<Vec<Vo
                 Err(error) => State::Missing(error.to_string()),
             },
         };
-        Volume { name, id: on.id.clone(), disk: disk.specification.clone(), state }
+        Volume { name, id: lv.id.clone(), disk: disk.specification.clone(), state }
     };
-    Ok(surveyed.iter().copied().map(volume).collect())
+    Ok(volume_disks.iter().copied().map(volume).collect())
 }
 
 /// vg-tool's reports of the segments of all volumes, and of the disks.
@@ -54,15 +54,21 @@ impl Layout {
         Ok(Self { segments, disks: report(&["pvs"], "pv_name,pe_start")? })
     }
 
-    /// The volume VG/LV. `None`: it is not linear, or one of its disks is missing.
+    /// Where the bytes of the volume VG/LV lie on its disks. `None`: it is not linear, or one of its disks is missing.
     pub fn volume(&self, name: &str) -> Option<Extents> {
         let segment = |row: &str| {
             let ["linear", extent, size, device] = row.split('|').collect::<Vec<_>>()[..] else { return None };
-            let (disk, first) = device.strip_suffix(')')?.rsplit_once('(').filter(|(disk, _)| disk.starts_with('/'))?;
+            // The device is written as `/dev/sdb(7)`, with the number of the segment's first extent.
+            let (disk, first_extent) = device.strip_suffix(')')?.rsplit_once('(')?;
+            if !disk.starts_with('/') {
+                return None;
+            }
             let number = |text: &str| text.parse::<u64>().ok();
-            let data = number(rows(&self.disks, disk).next()?)?;
-            let start = number(first)?.checked_mul(number(extent)?)?.checked_add(data)?;
-            Some((disk.into(), start..start.checked_add(number(size)?)?))
+            let extents_start = number(rows(&self.disks, disk).next()?)?;
+            let offset = number(first_extent)?.checked_mul(number(extent)?)?;
+            let start = offset.checked_add(extents_start)?;
+            let end = start.checked_add(number(size)?)?;
+            Some((disk.into(), start..end))
         };
         let segments: Option<Vec<_>> = rows(&self.segments, &name.replace('/', "|")).map(segment).collect();
         segments.filter(|segments| !segments.is_empty()).map(Extents::linear)

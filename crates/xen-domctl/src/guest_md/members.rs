@@ -11,17 +11,19 @@ use std::path::PathBuf;
 use anyhow::{Context as _, ensure};
 use md_format::superblock::{Patch, v0, v1};
 use md_format::{Medium, Superblock};
-use nines_sys::blk::Disk;
+
+use crate::volume::open_to_write;
 
 /// The bytes of a superblock, with its table.
 const LENGTH: usize = 4096;
 
-/// All `copies` have the bytes of the first one.
+/// Rewrites the md superblocks of the devices `copies`, so that they are the members of one mirror. All of them must
+/// have the same bytes before.
 pub fn number(copies: &[PathBuf]) -> anyhow::Result<()> {
     let count = u8::try_from(copies.len()).context("too many copies for an md mirror")?;
     for (own, path) in (0..count).zip(copies) {
         let write = || {
-            let disk = Disk::open(path, true, false)?;
+            let disk = open_to_write(path)?;
             for patch in patches(&disk, own, count)? {
                 disk.write(patch.place, &patch.bytes)?;
             }
@@ -58,7 +60,8 @@ fn places(copy: &impl Medium) -> io::Result<BTreeSet<u64>> {
     Ok(places.into_inner())
 }
 
-/// [`v1`] has the offsets. Copies beyond the array's number of members become spares.
+/// Edits a superblock of version 1.x for the member number `own` of `count`. [`v1`] explains the offsets. Copies beyond
+/// the array's number of members become spares. `None`: the superblock is invalid, or its table is too short.
 fn version_1(mut bytes: Box<[u8; LENGTH]>, own: u8, count: u8) -> Option<Vec<u8>> {
     let old = v1::parse(&bytes[..], u64::from_le_bytes(*bytes[144..].first_chunk()?))?;
     if old.roles.len() < count.into() {
@@ -85,7 +88,8 @@ fn version_1(mut bytes: Box<[u8; LENGTH]>, own: u8, count: u8) -> Option<Vec<u8>
 fn version_0(mut bytes: Box<[u8; LENGTH]>, old: &Superblock, own: u8, count: u8) -> Option<Vec<u8>> {
     const IN_SYNC: u32 = 2 | 4;
     const REMOVED: u32 = 1 | 8;
-    let (count, active) = (u32::from(count), old.members.min(count.into()));
+    let count = u32::from(count);
+    let active = old.members.min(count);
     if old.roles.len() < count.max(old.members) as usize {
         return None;
     }

@@ -1,5 +1,9 @@
-//! The copies of a domain's data, if the guest mirrors its disks over several volumes (see the crate `replica`). The
-//! cluster has a record of them only if vg-keeper runs on the domain's host.
+//! Handles guests that mirror their disks themselves, with Linux md over several volumes (see the crate `replica`).
+//! Each such volume is a copy, and the cluster's record says which copies are in sync. There is a record only if
+//! vg-keeper runs on the domain's host.
+//!
+//! This file reads and changes the record, and chooses the copies that a domain starts with. The record also lists the
+//! "singles": the domain's volumes that are in no mirror of the guest.
 
 pub mod forget;
 pub mod grow;
@@ -20,13 +24,12 @@ use nines_cli::{No, log, now};
 use nines_proto::ctl::{ClientError, ErrorKind};
 use nines_proto::records::copies::{Copy, Entry, Record, Single};
 use nines_proto::records::{Access, Use, keys};
-use nines_sys::blk::Disk;
 use replica::KeeperLock;
 use replica::guest_md::{Refusal, State, Volume, choose};
 use xen_host::domain::Domain;
 
 use crate::cluster::Cluster;
-use crate::volume::{Active, Removed, Surveyed, VgTool, uses};
+use crate::volume::{Active, Removed, VgTool, VolumeDisk, open_to_read, open_to_write, uses};
 pub use shared::{admit, admit_one};
 
 impl Cluster {
@@ -42,7 +45,7 @@ impl Cluster {
         }
         match entry.filter(|entry| !entry.record.copies.is_empty()) {
             None => Ok(None),
-            Some(_) => Err(not_kept(domain).into()),
+            Some(_) => Err(keeper_is_missing(domain).into()),
         }
     }
 
@@ -65,7 +68,7 @@ impl Cluster {
 
     /// Deletes the record of a domain that has ended, if it lists no copies. If that fails, the record does no harm.
     pub fn forget_singles(&mut self, domain: &str) {
-        if let Ok((_, Some(key))) = self.client.get(&keys::copies(domain), true)
+        if let Ok(Some(key)) = self.last_seen_key(&keys::copies(domain))
             && Entry::read(&key).is_ok_and(|entry| entry.record.copies.is_empty())
         {
             let _ = self.client.delete(&key.key, Some(key.revision));
@@ -85,37 +88,46 @@ impl Cluster {
     }
 }
 
-fn not_kept(domain: &str) -> No {
+fn keeper_is_missing(domain: &str) -> No {
     No(format!(
         "{domain}: its data has copies on several hosts, and vg-keeper, which keeps them, does not run here: see vg-keeper(8)"
     ))
 }
 
-/// Chooses the copies that the domain starts with, removes the other copies from its disks, and records the choice.
-/// `missing` has the volumes that could not be activated, by id, and why. `stale` is the administrator's reason to
-/// start from a stale copy. Each clustered volume that the domain keeps gets a gate.
-pub fn settle(
+/// What a start has found out about the domain's volumes.
+pub struct FoundVolumes<'a> {
+    pub volume_disks: &'a [VolumeDisk],
+    /// The disks whose volumes no longer exist.
+    pub removed: &'a [Removed],
+    /// The volumes that could not be activated, by id, each with the reason.
+    pub missing: &'a HashMap<String, String>,
+}
+
+/// Chooses the copies that the domain starts with, removes the other copies from its disks, and records the choice in
+/// `entry`. `stale` is the administrator's reason to start from a stale copy. Each clustered volume that the domain
+/// keeps gets a gate.
+pub fn choose_copies(
     vg_tool: &VgTool,
     cluster: &mut Cluster,
     domain: &mut Domain,
-    (surveyed, removed): (&[Surveyed], &[Removed]),
-    missing: &HashMap<String, String>,
-    (mut entry, stale): (Entry, Option<&str>),
+    FoundVolumes { volume_disks, removed, missing }: FoundVolumes<'_>,
+    mut entry: Entry,
+    stale: Option<&str>,
 ) -> anyhow::Result<()> {
     let name = domain.name.clone();
     let known = Some(&entry.record);
-    let mut volumes = volumes(domain, surveyed, missing)?;
+    let mut volumes = volumes(domain, volume_disks, missing)?;
     volumes.extend(removed.iter().filter_map(|Removed { disk, volume }| {
         let id = entry.record.copies.iter().find(|copy| copy.volume == *volume)?.id.clone();
         let disk = domain.disks[*disk].specification.clone();
         let state = State::Missing("its volume was removed".into());
         Some(Volume { name: volume.clone(), id, disk, state })
     }));
-    let mut gated = uses(domain, surveyed);
+    let mut gated = uses(domain, volume_disks);
     let timeouts: Vec<_> = domain.disks.iter().map(|disk| domain.timeouts.get(&disk.vdev).copied()).collect();
 
-    let start =
-        choose(known, &volumes, stale, now()).map_err(|refusal| No(refused(&name, &refusal, known, &volumes)))?;
+    let start = choose(known, &volumes, stale, now())
+        .map_err(|refusal| No(refusal_message(&name, &refusal, known, &volumes)))?;
     for (id, why) in &start.without {
         let Some(volume) = volumes.iter().find(|volume| volume.id == *id) else { continue };
         log(format_args!("{name}: starts without {}: {why}", volume.name));
@@ -126,11 +138,12 @@ pub fn settle(
     }
 
     let is_attached = |id: &str| start.without.iter().all(|(without, _)| without != id);
-    gated
-        .retain(|used| is_attached(&used.id) && surveyed.iter().any(|disk| disk.on.id == used.id && disk.on.clustered));
+    gated.retain(|used| {
+        is_attached(&used.id) && volume_disks.iter().any(|disk| disk.lv.id == used.id && disk.lv.clustered)
+    });
     let single = |used: &Use| {
         let former = entry.record.singles.iter().find(|single| single.id == used.id).cloned();
-        let mut disks = surveyed.iter().filter(|disk| disk.on.id == used.id);
+        let mut disks = volume_disks.iter().filter(|disk| disk.lv.id == used.id);
         let timeout = disks.find_map(|disk| timeouts[disk.disk]);
         Single { volume: used.volume.to_string(), id: used.id.clone(), timeout, ..former.unwrap_or_default() }
     };
@@ -152,11 +165,11 @@ pub fn settle(
 
     // After a crash the gates of the last run are still there, and vg-keeper may have noted a copy's progress
     // meanwhile. The choice above stays valid unless the set of in-sync copies has changed.
-    let current = |entry: &Entry| {
+    let sync_states = |entry: &Entry| {
         entry.record.copies.iter().map(|copy| (copy.id.clone(), copy.is_in_sync(), copy.overwrite)).collect::<Vec<_>>()
     };
     if let Some(newer) = Entry::get(&mut cluster.client, &name).map_err(anyhow::Error::msg)?
-        && current(&newer) == current(&entry)
+        && sync_states(&newer) == sync_states(&entry)
     {
         entry.revision = newer.revision;
     }
@@ -165,17 +178,17 @@ pub fn settle(
         .with_context(|| format!("{name}: cannot update the record of its copies"))?;
 
     if !entry.record.copies.is_empty() && knows_all {
-        expect_only(attached, surveyed)?;
+        expect_only(attached, volume_disks)?;
     }
     // A mirrored volume has got its gates with its activation.
-    gated.retain(|used| !surveyed.iter().any(|disk| disk.on.id == used.id && disk.on.mirrored));
+    gated.retain(|used| !volume_disks.iter().any(|disk| disk.lv.id == used.id && disk.lv.mirrored));
     // Create the gates after writing the record, because vg-keeper changes the record as soon as there are gates.
     vg_tool.gate(&gated.iter().map(|used| used.volume.to_string()).collect::<Vec<_>>())
 }
 
 /// Marks the missing copies as failed in the md superblocks of the attached copies. Otherwise the guest would wait for
 /// the missing copies when it boots.
-fn expect_only<'a>(attached: impl Iterator<Item = &'a Volume>, surveyed: &[Surveyed]) -> anyhow::Result<()> {
+fn expect_only<'a>(attached: impl Iterator<Item = &'a Volume>, volume_disks: &[VolumeDisk]) -> anyhow::Result<()> {
     let members: Vec<_> = attached
         .filter_map(|volume| match &volume.state {
             State::Member(superblock) => Some((volume, superblock)),
@@ -184,32 +197,38 @@ fn expect_only<'a>(attached: impl Iterator<Item = &'a Volume>, surveyed: &[Surve
         .collect();
     let present: Vec<_> = members.iter().map(|(_, superblock)| *superblock).collect();
     for (volume, _) in &members {
-        let Some(Surveyed { on, .. }) = surveyed.iter().find(|surveyed| surveyed.on.id == volume.id) else { continue };
-        let disk = Disk::open(Path::new(&on.names[0]), true, false);
+        let Some(VolumeDisk { lv, .. }) = volume_disks.iter().find(|found| found.lv.id == volume.id) else { continue };
+        let disk = open_to_write(Path::new(&lv.path));
         disk.and_then(|disk| Superblock::expect_only(&disk, &present)).with_context(|| volume.name.clone())?;
     }
     Ok(())
 }
 
 /// The clustered volumes that only this domain writes to, each with its md superblock if it has one.
-fn volumes(domain: &Domain, surveyed: &[Surveyed], missing: &HashMap<String, String>) -> anyhow::Result<Vec<Volume>> {
-    let written = |surveyed: &&Surveyed| surveyed.on.clustered && domain.disks[surveyed.disk].access == Access::Write;
-    let volume = |Surveyed { disk, on }: &Surveyed| {
-        let state = match missing.get(&on.id) {
+fn volumes(
+    domain: &Domain,
+    volume_disks: &[VolumeDisk],
+    missing: &HashMap<String, String>,
+) -> anyhow::Result<Vec<Volume>> {
+    let written = |found: &&VolumeDisk| found.lv.clustered && domain.disks[found.disk].access == Access::Write;
+    let volume = |VolumeDisk { disk, lv }: &VolumeDisk| {
+        let state = match missing.get(&lv.id) {
             Some(why) => State::Missing(why.clone()),
-            None => superblock(Path::new(&on.names[0]))?.map_or(State::Single, State::Member),
+            None => superblock(Path::new(&lv.path))?.map_or(State::Single, State::Member),
         };
         let disk = domain.disks[*disk].specification.clone();
-        Ok(Volume { name: on.volume.to_string(), id: on.id.clone(), disk, state })
+        Ok(Volume { name: lv.volume.to_string(), id: lv.id.clone(), disk, state })
     };
-    surveyed.iter().filter(written).map(volume).collect()
+    volume_disks.iter().filter(written).map(volume).collect()
 }
 
+/// The md superblock of the device at `path`. `None`: it has none.
 pub fn superblock(path: &Path) -> anyhow::Result<Option<Superblock>> {
-    Disk::open(path, false, false).and_then(|disk| Superblock::of(&disk)).with_context(|| path.display().to_string())
+    open_to_read(path).and_then(|disk| Superblock::of(&disk)).with_context(|| path.display().to_string())
 }
 
-fn refused(name: &str, refusal: &Refusal, record: Option<&Record>, volumes: &[Volume]) -> String {
+/// Says why the domain cannot start from its copies, and which command helps.
+fn refusal_message(name: &str, refusal: &Refusal, record: Option<&Record>, volumes: &[Volume]) -> String {
     let old = record.iter().flat_map(|record| &record.copies).filter(|copy| !copy.is_in_sync());
     let since = old.map(|copy| copy.since).min().map_or_else(|| "the older copy".into(), nines_proto::ctl::utc);
     let is_mirrored = volumes.iter().any(|volume| matches!(volume.state, State::Member(_)));

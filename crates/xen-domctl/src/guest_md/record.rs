@@ -1,4 +1,5 @@
-//! `xen-domctl copies DOMAIN --record`: records a domain's copies before its first run, so vg-tool protects them.
+//! `xen-domctl copies DOMAIN --record`: writes the cluster's record of a domain's mirror copies before the domain has
+//! ever run. With the record, vg-tool refuses changes to only one half of the mirror.
 
 use std::path::Path;
 
@@ -33,11 +34,11 @@ pub fn record(context: &Context, typed: &str) -> anyhow::Result<Exit> {
         return Err(No(format!("{name}: is on {}: stop it first", holder.node)).into());
     }
 
-    let mut surveyed = context.vg_tool.survey(&domain)?;
-    use_own_names(&mut domain, &surveyed);
-    crate::guest_md::admit(&mut cluster, &domain, &surveyed, Some(&mut entry))?;
-    surveyed.retain(|disk| disk.on.clustered && !disk.on.mirrored);
-    let volumes = inactive::volumes(&domain, &surveyed.iter().collect::<Vec<_>>())?;
+    let mut volume_disks = context.vg_tool.volume_disks(&domain)?;
+    use_own_names(&mut domain, &volume_disks);
+    crate::guest_md::admit(&mut cluster, &domain, &volume_disks, Some(&mut entry))?;
+    volume_disks.retain(|disk| disk.lv.clustered && !disk.lv.mirrored);
+    let volumes = inactive::volumes(&domain, &volume_disks.iter().collect::<Vec<_>>())?;
     let start =
         choose(Some(&entry.record), &volumes, None, now()).map_err(|refusal| No(format!("{name}: {refusal}")))?;
     if !start.copies.is_empty() {

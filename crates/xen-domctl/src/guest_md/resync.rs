@@ -8,10 +8,10 @@ use anyhow::Context as _;
 use md_format::Superblock;
 use nines_cli::No;
 use nines_proto::records::copies::{Copy, State};
-use nines_sys::blk::Disk;
 use nines_sys::poll::Polling;
 
 use crate::guest_md::superblock;
+use crate::volume::{open_to_read, open_to_write};
 
 /// How long to wait for the guest's md to notice the loss of a copy. A guest that writes notices it sooner. Other
 /// commands for the domain wait meanwhile.
@@ -22,13 +22,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const ZEROED_START_BYTES: u64 = 4096;
 
 /// The in-sync copy that is the source of a resync.
-pub struct Newest {
+pub struct ResyncSource {
     /// The copy's device below its gate.
     device: PathBuf,
     pub superblock: Superblock,
 }
 
-impl Newest {
+impl ResyncSource {
     /// Reads the md superblock of `device`. `None`: it has none.
     pub fn read(device: PathBuf) -> anyhow::Result<Option<Self>> {
         Ok(superblock(&device)?.map(|superblock| Self { device, superblock }))
@@ -52,7 +52,8 @@ impl Newest {
 
         // Read the newest copy's superblock again. Compared with an outdated one, the stale copy could seem newer.
         let present = superblock(&self.device)?;
-        if !own.counts(&self.superblock) || present.is_some_and(|newest| own.is_ahead_of(&newest)) {
+        let has_run_alone = !own.counts(&self.superblock) || present.is_some_and(|newest| own.is_ahead_of(&newest));
+        if has_run_alone {
             return refuse("has run alone, and has writes that the copy in sync lacks");
         }
         // md would trust the superblock of a replaced copy, and resync only the blocks in its bitmap.
@@ -67,7 +68,7 @@ impl Newest {
             let why = "the guest has not noticed yet that this copy's disk was away; it does when it writes";
             return Err(No(why.into()).into());
         }
-        if own.predates_bitmap(&Disk::open(&self.device, false, false)?)? {
+        if own.predates_bitmap(&open_to_read(&self.device)?)? {
             return self.make_spare(&path);
         }
         Ok(())
@@ -75,8 +76,8 @@ impl Newest {
 
     /// Makes the copy an md spare. If that is impossible, erases its superblock; a person then adds it in the guest.
     fn make_spare(&self, path: &Path) -> anyhow::Result<()> {
-        let disk = Disk::open(path, true, false)?;
-        let spare = Superblock::spare(&Disk::open(&self.device, false, false)?, disk.size())?;
+        let disk = open_to_write(path)?;
+        let spare = Superblock::spare(&open_to_read(&self.device)?, disk.size())?;
         Superblock::erase(&disk)?;
         if let Some(spare) = spare {
             disk.write(spare.place, &spare.bytes)?;
@@ -94,6 +95,6 @@ impl Newest {
 }
 
 fn is_empty(path: &Path) -> anyhow::Result<bool> {
-    let start = Disk::open(path, false, false).and_then(|disk| disk.read(0, ZEROED_START_BYTES));
+    let start = open_to_read(path).and_then(|disk| disk.read(0, ZEROED_START_BYTES));
     Ok(start.with_context(|| path.display().to_string())?.iter().all(|byte| *byte == 0))
 }

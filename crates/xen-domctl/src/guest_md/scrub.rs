@@ -1,4 +1,5 @@
-//! Compares the halves of a guest's mirror, and has their bad sectors written again.
+//! The part of `xen-domctl scrub` for a mirror that the guest keeps with md. It reads and compares the halves, and
+//! collects their bad sectors. vg-keeper writes those sectors again from the other half.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -19,6 +20,7 @@ use crate::progress;
 
 /// With more unreadable pieces than this, the whole disk is failing. The scrub ends, and leaves the disk to vg-keeper.
 pub const MOST_BAD: usize = 64;
+/// Why a scrub has ended early.
 pub const INTERRUPTED: &str = "a copy has failed, or the domain has moved";
 /// How long vg-keeper may take to notice bad sectors in their record, and to write them again.
 pub const MEND_TIMEOUT: Duration = Duration::from_secs(120);
@@ -26,6 +28,7 @@ pub const MEND_TIMEOUT: Duration = Duration::from_secs(120);
 /// A copy, and its pages that cannot be read.
 pub type Bad<'a> = (&'a Copy, Searched);
 
+/// Adds the unreadable pages `found` to those that `bad` has for `copy`.
 pub fn add_bad<'a>(bad: &mut Vec<Bad<'a>>, copy: &'a Copy, found: Searched) {
     match bad.iter_mut().find(|(known, _)| known.id == copy.id) {
         Some((_, searched)) => {
@@ -87,7 +90,10 @@ pub fn compare_halves<'a, M: Medium>(
             match read(&piece)? {
                 Ok(bytes) => different += bytes,
                 Err(_) if unread.len() < MOST_BAD => unread.push(piece),
-                Err([_, second]) => return Err(anyhow!("{}: cannot be read", halves[usize::from(second)].volume)),
+                Err([_, has_second_failed]) => {
+                    let failed = if has_second_failed { halves[1] } else { halves[0] };
+                    return Err(anyhow!("{}: cannot be read", failed.volume));
+                }
             }
             done.fetch_add(piece.length, Relaxed);
             nines_cli::rest_after(began);

@@ -7,24 +7,25 @@ use nines_proto::records::{Access, Use};
 use xen_host::domain::Domain;
 
 use crate::cluster::Cluster;
-use crate::volume::{Surveyed, uses};
+use crate::volume::{VolumeDisk, uses};
 
 /// Checks the volumes of a starting domain. `entry` is its record, if this host keeps one. If its mirrors are recorded
 /// under another domain name, they are copied into `entry`, so that their stale copies stay marked as stale.
 pub fn admit(
     cluster: &mut Cluster,
     domain: &Domain,
-    surveyed: &[Surveyed],
+    volume_disks: &[VolumeDisk],
     entry: Option<&mut Entry>,
 ) -> anyhow::Result<()> {
     let name = &domain.name;
-    let volumes = uses(domain, surveyed);
+    let volumes = uses(domain, volume_disks);
     if volumes.is_empty() {
         return Ok(());
     }
-    let is_clustered = |used: &Use| surveyed.iter().any(|disk| disk.on.id == used.id && disk.on.clustered);
-    let is_own = |used: &&Use| entry.as_ref().is_some_and(|entry| entry.record.copy(&used.id).is_some());
-    if let Some(used) = volumes.iter().filter(is_own).find(|used| used.access != Access::Write || !is_clustered(used)) {
+    let is_clustered = |used: &Use| volume_disks.iter().any(|disk| disk.lv.id == used.id && disk.lv.clustered);
+    let is_own_copy = |used: &&Use| entry.as_ref().is_some_and(|entry| entry.record.copy(&used.id).is_some());
+    let cannot_be_tracked = |used: &&Use| used.access != Access::Write || !is_clustered(used);
+    if let Some(used) = volumes.iter().filter(is_own_copy).find(cannot_be_tracked) {
         return Err(No(format!(
             "{name}: {} is a copy in the guest's mirror, and must be a clustered volume with the mode w; xen-domctl copies \
              --forget {name} gives the mirror up",
@@ -40,7 +41,7 @@ pub fn admit(
             Ok(())
         }
         None if taken.is_empty() => Ok(()),
-        None => Err(super::not_kept(name).into()),
+        None => Err(super::keeper_is_missing(name).into()),
     }
 }
 

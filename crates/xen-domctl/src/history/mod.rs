@@ -1,4 +1,6 @@
-//! Writes the guests' history, and shows it. A failed write is told, and fails no command.
+//! The history of each guest: which command or which action of xen-keeper has changed it, when, and for whom. This file
+//! adds events to the history in the cluster's keys, and shows it as `xen-domctl history`. If an event cannot be
+//! written, that is logged, and the command does not fail.
 
 mod setbacks;
 
@@ -14,21 +16,31 @@ use nix::unistd::{Uid, User};
 use crate::context::Context;
 use crate::remote::client::own_words;
 
-/// For a command that was typed on another host: that host, a blank, and the user.
+/// The environment variable of a command that was typed on another host. It has that host, a blank, and the user.
 pub const TYPED_BY: &str = "XEN_DOMCTL_TYPED_BY";
 
 /// The name under which the user has logged in, before any su or sudo.
 pub fn login_user() -> String {
-    let name = |uid| Some(User::from_uid(uid).ok()??.name);
-    let login = fs::read_to_string("/proc/self/loginuid").ok().and_then(|text| text.parse().ok());
-    let login = login.filter(|uid| ![0, u32::MAX].contains(uid)).and_then(|uid| name(Uid::from_raw(uid)));
-    login
-        .or_else(|| env::var("SUDO_USER").ok())
-        .or_else(|| name(Uid::current()))
-        .unwrap_or_else(|| Uid::current().to_string())
+    let name_of = |uid| match User::from_uid(uid) {
+        Ok(Some(user)) => Some(user.name),
+        _ => None,
+    };
+    let login_uid = fs::read_to_string("/proc/self/loginuid").ok().and_then(|text| text.parse::<u32>().ok());
+    // The kernel has u32::MAX for a process without a login. After a login as root, sudo may know more.
+    if let Some(uid) = login_uid
+        && uid != 0
+        && uid != u32::MAX
+        && let Some(name) = name_of(Uid::from_raw(uid))
+    {
+        return name;
+    }
+    if let Ok(name) = env::var("SUDO_USER") {
+        return name;
+    }
+    name_of(Uid::current()).unwrap_or_else(|| Uid::current().to_string())
 }
 
-/// A word of a command line, up to the name of a setting such as `vncpasswd=`.
+/// Cuts a word of a command line off where a password would follow, as in `vncpasswd=secret`.
 pub fn without_password(word: &str) -> String {
     match word.split_once("passw") {
         Some((start, rest)) if rest.contains('=') => format!("{start}passw..."),
@@ -37,13 +49,15 @@ pub fn without_password(word: &str) -> String {
 }
 
 /// Notes that this program's command line has changed the domain.
-pub fn typed(context: &Context, domain: &str) {
-    note_command(context, domain, false);
+pub fn record_command(context: &Context, domain: &str) {
+    let has_failed = false;
+    note_command(context, domain, has_failed);
 }
 
-/// As [`typed`], for a command that has failed, but may have changed the domain.
-pub fn typed_and_failed(context: &Context, domain: &str) {
-    note_command(context, domain, true);
+/// As [`record_command`], for a command that has failed, but may have changed the domain.
+pub fn record_failed_command(context: &Context, domain: &str) {
+    let has_failed = true;
+    note_command(context, domain, has_failed);
 }
 
 fn note_command(context: &Context, domain: &str, has_failed: bool) {
@@ -61,7 +75,7 @@ fn note_command(context: &Context, domain: &str, has_failed: bool) {
 }
 
 /// Notes what was done for xen-keeper.
-pub fn happened(context: &Context, domain: &str, what: Happening) {
+pub fn record_keeper_event(context: &Context, domain: &str, what: Happening) {
     note(context, domain, None, KEEPER.into(), what);
 }
 

@@ -1,5 +1,9 @@
-//! The guests' stalls and lost copies, as events. They are not stored in the history but read from each guest's own
-//! records. So a flapping disk or the loss of a large host pushes no other event out, and needs no majority to be noted.
+//! Adds a guest's setbacks to the output of `xen-domctl history`: the times when it waited for a disk, had no network,
+//! or lost a copy of its data.
+//!
+//! They are not stored in the history, but computed from the guest's record of outages (its ledger) and its record of
+//! copies. So a flapping disk or the loss of a large host pushes no other event out of the history, and needs no
+//! majority to be noted.
 
 use nines_cli::age;
 use nines_proto::records::copies::Copy;
@@ -31,7 +35,8 @@ fn event(time: u64, domain: &str, host: &str, what: String) -> Event {
     Event { time, domain: domain.into(), host: host.into(), user: KEEPER.into(), what: Happening::Other(what) }
 }
 
-/// A copy that is being filled for the first time was not lost.
+/// The event for a stale copy. `None` also for a copy that is being filled for the first time, because that was not
+/// lost.
 fn of_copy(domain: &str, copy: &Copy) -> Option<Event> {
     if !copy.state.is_stale() || copy.state.is_incomplete() {
         return None;
@@ -40,11 +45,12 @@ fn of_copy(domain: &str, copy: &Copy) -> Option<Event> {
     Some(event(copy.since, domain, &copy.home, format!("has lost its copy {}{why}", copy.volume)))
 }
 
+/// The time and the text of each setback in a guest's record of outages.
 fn of_ledger(ledger: &Ledger) -> Vec<(u64, String)> {
-    let mut told = tell(ledger, Why::Storage, "waited for a disk", "waits for a disk");
-    told.extend(tell(ledger, Why::Network, "had no network", "has no network"));
+    let mut told = describe_outages(ledger, Why::Storage, "waited for a disk", "waits for a disk");
+    told.extend(describe_outages(ledger, Why::Network, "had no network", "has no network"));
     if let Some(times) = &ledger.one_copy {
-        told.extend(tell(times, Why::Storage, "had only one copy in sync", "has only one copy in sync"));
+        told.extend(describe_outages(times, Why::Storage, "had only one copy in sync", "has only one copy in sync"));
     }
     told
 }
@@ -58,7 +64,7 @@ struct Series {
 }
 
 /// The time and the text of each series of outages with the reason `why`, and of one that lasts.
-fn tell(ledger: &Ledger, why: Why, past: &str, present: &str) -> Vec<(u64, String)> {
+fn describe_outages(ledger: &Ledger, why: Why, past: &str, present: &str) -> Vec<(u64, String)> {
     let mut all: Vec<Series> = Vec::new();
     for outage in ledger.outages.iter().filter(|outage| outage.why == why && outage.seconds > 0) {
         let until = outage.from.saturating_add(outage.seconds);

@@ -1,4 +1,5 @@
-//! The groups, hosts and disks that can take new volumes.
+//! Lists the volume groups, hosts and disks that can take new volumes, from the report of `vg-tool pvs`. domu-new,
+//! domu-restore and `set --new-disk` choose the places of their volumes from it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -28,24 +29,28 @@ impl Pv {
         self.vg_attr.ends_with('c')
     }
 
-    /// The bytes that new volumes can get.
+    /// The bytes that new volumes can get. `a--` marks a disk that is allocatable, and neither exported nor missing.
     pub fn free(&self) -> u64 {
         if self.pv_attr == "a--" { self.pv_free.parse().unwrap_or(0) } else { 0 }
     }
 }
 
+/// A host's disks in one group.
 pub struct Host {
     pub name: String,
+    /// In bytes.
     pub free: u64,
     pub disks: Vec<String>,
 }
 
 /// The names of the groups that have such a disk.
 pub fn groups(all: &[Pv], is_wanted: impl Fn(&Pv) -> bool) -> Vec<String> {
-    Vec::from_iter(all.iter().filter(|it| is_wanted(it)).map(|it| it.vg_name.clone()).collect::<BTreeSet<_>>())
+    let names: BTreeSet<_> = all.iter().filter(|disk| is_wanted(disk)).map(|disk| disk.vg_name.clone()).collect();
+    names.into_iter().collect()
 }
 
-/// The hosts and their disks, each with the most free space first. Each disk of --disks counts as a host.
+/// The hosts that have disks in `group`. The hosts, and the disks of each, are sorted with the most free space first.
+/// If the user has `named` disks, each of them counts as a host instead, in the user's order.
 pub fn hosts(all: &[Pv], group: &str, named: &[String]) -> Vec<Host> {
     let mut disks: Vec<_> = all.iter().filter(|disk| disk.vg_name == group && disk.pv_attr == "a--").collect();
     let mut hosts = Vec::<Host>::new();

@@ -1,5 +1,8 @@
-//! Makes a guest's volumes and its file, and undoes that. All that is made has one tag until it is kept, so any process
-//! can undo it, and nothing else of the same name is touched.
+//! Creates a new guest's volumes and its domain file, for domu-new, domu-restore and `set --new-disk`, and removes them
+//! again after a failure.
+//!
+//! All that is created carries one random tag until the work is complete. So any process can undo the work, and a
+//! volume or file that only has the same name is never touched.
 
 pub mod hosts;
 
@@ -40,6 +43,7 @@ pub struct New {
     pub disks: Vec<String>,
 }
 
+// One attempt to create the domain `name`, and the tag of all that it creates. A doc comment would go into clap's help.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
 pub struct Making {
     #[arg(long)]
@@ -53,7 +57,7 @@ impl Making {
         Ok(Self { name: name.into(), tag: format!("unfinished.{}", new_uuid()?) })
     }
 
-    /// The volumes are erased, and active here.
+    /// Creates the volumes. Afterwards they are erased, and active on this host.
     pub fn create(&self, context: &Context, all: &[New]) -> anyhow::Result<()> {
         if let Some(row) = rows(context)?.iter().find(|row| all.iter().any(|new| new.volume == row.lv_full_name)) {
             let volume = &row.lv_full_name;
@@ -122,6 +126,7 @@ impl Making {
         }
     }
 
+    /// Declares the work complete, by removing the tag. After that it cannot be undone.
     pub fn keep(&self, context: &Context) {
         if self.remove_marks(context).is_err() {
             log(format_args!("cannot remove the temporary tag {} from the new volumes; it does no harm", self.tag));
@@ -135,7 +140,7 @@ impl Making {
         context.vg_tool.change("lvchange", &["--deltag", &self.tag], &tagged)
     }
 
-    /// Goes on after a failure, and returns the first one.
+    /// Removes the file and the volumes that have the tag. Goes on after a failure, and returns the first one.
     pub fn undo(&self, context: &Context) -> anyhow::Result<()> {
         let [path, own] = self.paths();
         let inode = |path: &str| fs::metadata(path).map(|file| file.ino()).ok();
@@ -164,7 +169,7 @@ fn rows(context: &Context) -> anyhow::Result<Vec<Row>> {
 }
 
 /// Whether a new volume of any kind can have this name.
-pub fn is_fit_name(volume: &Volume) -> bool {
+pub fn is_valid_name(volume: &Volume) -> bool {
     check_new_lv(&volume.lv).is_ok() && volume.to_string().replace('-', "--").len() <= MAX_NAME_LENGTH
 }
 
@@ -175,7 +180,7 @@ pub fn check_name_is_free(context: &Context, name: &str) -> anyhow::Result<()> {
     let mut cluster = context.cluster()?;
     let copies = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?.map(|entry| entry.record.copies);
     let is_known =
-        cluster.holder(name)?.is_some() || cluster.enrolment(name, false)?.is_some() || cluster.saved(name)?.is_some();
+        cluster.holder(name)?.is_some() || cluster.enrolment(name)?.is_some() || cluster.saved(name)?.is_some();
     ensure!(!is_known, No(format!("{name}: the cluster has a domain of that name: see xen-domctl list --cluster")));
 
     let existing = rows(context)?;
@@ -198,7 +203,8 @@ pub fn remove_tagged(context: &Context, tag: &str) -> anyhow::Result<bool> {
     Ok(!tagged.is_empty())
 }
 
-/// udev reads a volume that was written, and a killed process closes its files one after the other.
+/// Removes the volumes with this tag, and tries again for a while, because they may still be open: udev reads a volume
+/// that was written, and a killed process closes its files one after the other.
 pub fn remove_when_closed(context: &Context, tag: &str) -> anyhow::Result<()> {
     let polling = Polling::new(REMOVAL_TIMEOUT, Duration::from_millis(500));
     while let Err(error) = remove_tagged(context, tag) {

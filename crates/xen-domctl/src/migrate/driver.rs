@@ -100,6 +100,7 @@ pub fn error_as_text<T>(result: anyhow::Result<T>) -> Result<T, String> {
     result.map_err(|error| format!("{error:#}"))
 }
 
+/// A request to the cluster. It runs in the thread that owns the connection, and returns an event.
 type Question<E> = Box<dyn FnOnce(&mut Cluster, &Moving) -> E + Send>;
 
 /// One end of a migration. `E` is the type of the events there.

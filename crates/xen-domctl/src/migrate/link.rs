@@ -1,4 +1,5 @@
-//! The TCP connection of a migration, with time limits that detect a dead host.
+//! Sets up the TCP connection between the two hosts of a migration, and reads its messages. Each phase of the
+//! connection has its own timeouts, so that a dead host is detected and a slow one is not given up.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -16,7 +17,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(90);
 /// A peer that acknowledges nothing for these seconds counts as dead. The cluster detects a dead host ten times faster.
 const MAX_SILENCE_SECONDS: u32 = 15;
-/// How long a peer that is alive may take nothing. It is long because the peer may be swapping.
+/// How long a peer that is alive may accept no data. It is long because the peer may be swapping.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Connects to `xen-domctl receive`, with the time limits of the handshake.
@@ -45,8 +46,8 @@ pub fn established(stream: &TcpStream) -> io::Result<()> {
     stream.set_write_timeout(Some(STALL_TIMEOUT))
 }
 
-/// Has the kernel take a whole window of pieces even while this process does not run. The source's kernel would end a
-/// connection that is full for the time [`MAX_SILENCE_SECONDS`].
+/// Enlarges the receive buffer, so that the kernel accepts [`WINDOW`] pieces of memory even while this process does not
+/// run. The source's kernel would end a connection that stays full for [`MAX_SILENCE_SECONDS`].
 pub fn make_room(listener: &TcpListener) {
     // Only root may do this. The kernel doubles the number, for its bookkeeping.
     let _ = setsockopt(listener, sockopt::RcvBufForce, &(2 * WINDOW * PIECE));

@@ -78,6 +78,7 @@ pub struct Start {
     /// The volumes that the host mirrors. They are parked on the destination until it has the domain.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mirrored: Vec<String>,
+    /// How many queues each of the guest's disks has. The destination must offer the same number.
     #[serde(default, skip_serializing_if = "Queues::is_empty")]
     pub queues: Queues,
     /// For each of `paths` that the guest writes to, whether it has a write cache. Volumes have one on every host.

@@ -19,12 +19,15 @@ use std::path::PathBuf;
 /// TCP port of `xen-domctl receive`. It was xend's relocation port.
 pub const PORT: u16 = 8002;
 
+/// The options of `xen-domctl migrate`. A command that is sent to another host uses them for its connection too.
 #[derive(Debug, Clone)]
 pub struct Options {
     pub port: u16,
+    /// The path of cluster.conf. `None`: the default.
     pub conf: Option<PathBuf>,
+    /// The path of the cluster's key. `None`: the default.
     pub key: Option<PathBuf>,
-    /// In milliseconds.
+    /// The longest time for which the guest may stand still, in milliseconds. `None`: as the domain is enrolled.
     pub max_pause: Option<u64>,
 }
 

@@ -1,5 +1,6 @@
-//! Cleans up after a receiving daemon that was killed. init starts the next daemon within a second, while the source
-//! still waits for the volumes.
+//! Cleans up the migrations that were under way when `xen-domctl receive` was killed. The daemon does this at its
+//! start: it makes each domain's copies and volumes on this host agree with the domain's lock. init restarts the daemon
+//! within a second, while the source still waits for the volumes.
 
 use std::io::PipeReader;
 use std::os::fd::AsFd;
@@ -96,12 +97,12 @@ pub fn tidy_guarded(context: &Context, run: &RunDir, cluster: &mut Cluster, name
         (true, false) => {
             log(format_args!(
                 "{name}: a migration has broken off, and has left the domain's lock on this host; {}",
-                context.seen(run, name)
+                context.describe_state(run, name)
             ));
             Ok(())
         }
         (false, true) => {
-            let state = own.map(|row| whereabouts::here(name, row)).unwrap_or_default();
+            let state = own.map(|row| whereabouts::describe_row(name, row)).unwrap_or_default();
             log(format_args!(
                 "{name}: is here without its lock, so it may run twice; unless you know why, end it with xl destroy: {state}"
             ));

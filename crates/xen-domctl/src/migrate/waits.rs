@@ -1,4 +1,4 @@
-//! Starts threads for work that blocks, and waits in them for file descriptors.
+//! Small helpers for the threads and pipes of a migration.
 
 use std::io;
 use std::os::fd::AsFd;

@@ -1,4 +1,5 @@
-//! Sends a command to the host that has its domain, and shows its output here.
+//! Sends a command to the host that has its domain, and shows its output here. This is the client's end: the command is
+//! run by `xen-domctl receive` on that host.
 
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
@@ -26,7 +27,16 @@ use crate::migrate::message::{Hello, PURPOSE, Welcome};
 /// These options name files of the host where they are typed, so they are not sent.
 pub const LOCAL_OPTIONS: [&str; 3] = ["--socket", "--conf", "--key"];
 
+/// Takes the command's standard output, piece by piece.
 type Output<'a> = &'a mut dyn FnMut(Vec<u8>) -> anyhow::Result<()>;
+
+/// What the command on the other host gets as its standard input.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Input {
+    None,
+    /// The keys of this host's terminal, if there is one. This is for a guest's console.
+    Terminal,
+}
 
 /// Another member that has the domain.
 pub struct Host {
@@ -42,7 +52,7 @@ impl Host {
     pub fn of(context: &Context, typed: &str) -> Option<Self> {
         check_name(typed).ok()?;
         let mut cluster = context.cluster().ok()?;
-        let holder = cluster.holder(typed).ok()??;
+        let Ok(Some(holder)) = cluster.holder(typed) else { return None };
         let status = cluster.client.status().ok()?;
         let is_holder = |member: &Member| member.name == holder.node && member.state == MemberState::Member;
         let member = status.members.into_iter().find(is_holder)?;
@@ -81,20 +91,13 @@ impl Host {
         Ok(session)
     }
 
-    /// Runs `xen-domctl WORDS` there, and returns its exit status. A signal on `signals` interrupts that command. With
-    /// `is_console`, the keys of this host's terminal go to it.
+    /// Runs `xen-domctl WORDS` there, and returns its exit status. A signal on `signals` interrupts that command.
     ///
     /// # Errors
     /// The connection broke, so the command's result is not known.
-    pub fn run(
-        &self,
-        session: Session,
-        words: Vec<String>,
-        is_console: bool,
-        signals: &SignalFd,
-    ) -> anyhow::Result<Exit> {
+    pub fn run(&self, session: Session, words: Vec<String>, input: Input, signals: &SignalFd) -> anyhow::Result<Exit> {
         let mut out = nines_cli::stdout();
-        self.run_into(session, words, is_console, signals, &mut |bytes| {
+        self.run_into(session, words, input, signals, &mut |bytes| {
             out.write_all(&bytes)?;
             Ok(out.flush()?)
         })
@@ -105,11 +108,11 @@ impl Host {
         &self,
         mut session: Session,
         words: Vec<String>,
-        is_console: bool,
+        input: Input,
         signals: &SignalFd,
         output: Output<'_>,
     ) -> anyhow::Result<Exit> {
-        let has_terminal = is_console && io::stdin().is_terminal() && io::stdout().is_terminal();
+        let has_terminal = input == Input::Terminal && io::stdin().is_terminal() && io::stdout().is_terminal();
         let raw = if has_terminal { Some(RawTerminal::begin()?) } else { None };
         let order = ToServer::Order(Order { words, terminal: raw.is_some(), user: Some(crate::history::login_user()) });
         let sent = session.sender.send(&order.encode()).map_err(Into::into);

@@ -8,37 +8,57 @@ use anyhow::Context as _;
 use md_format::{Medium, partitions};
 use nines_proto::records::{Access, Fingerprint};
 use nines_sys::blk;
-use xen_host::disk::Disk;
 use xen_host::domain::Domain;
 
-use crate::volume::Surveyed;
+use crate::volume::{VolumeDisk, open_to_read};
 
 /// How many bytes are read at the start. The superblock of btrfs is at 64 KiB, the first label of ZFS ends at 256 KiB.
 const HEAD: u64 = 256 << 10;
 /// How many bytes are read at the end. md's superblock of version 0.90 is within these.
 const TAIL: u64 = 128 << 10;
 
-/// The disks that only this domain writes to: the guest's name for each, and its path.
+/// The disks that only this domain writes to.
 #[derive(Debug)]
-pub struct Written(Vec<(String, PathBuf)>);
+pub struct Written {
+    disks: Vec<WrittenDisk>,
+}
+
+#[derive(Debug)]
+struct WrittenDisk {
+    /// The guest's name for the disk, such as `xvda`.
+    vdev: String,
+    path: PathBuf,
+}
 
 impl Written {
-    pub fn of(domain: &Domain, surveyed: &[Surveyed]) -> Self {
-        let path = |(index, disk): (usize, &Disk)| {
-            let volume = surveyed.iter().find(|surveyed| surveyed.disk == index);
-            let path = volume.map(|volume| Path::new(&volume.on.names[0])).or(disk.path())?;
-            (disk.access == Access::Write).then(|| (disk.vdev.clone(), path.to_owned()))
-        };
-        Self(domain.disks.iter().enumerate().filter_map(path).collect())
+    pub fn of(domain: &Domain, volume_disks: &[VolumeDisk]) -> Self {
+        let mut disks = Vec::new();
+        for (index, disk) in domain.disks.iter().enumerate().filter(|(_, disk)| disk.access == Access::Write) {
+            let path = match volume_disks.iter().find(|found| found.disk == index) {
+                Some(volume) => Some(Path::new(&volume.lv.path)),
+                None => disk.path(),
+            };
+            if let Some(path) = path {
+                disks.push(WrittenDisk { vdev: disk.vdev.clone(), path: path.to_owned() });
+            }
+        }
+        Self { disks }
     }
 
+    /// Reads a fingerprint of each disk that supports `O_DIRECT`.
     pub fn fingerprints(&self) -> anyhow::Result<Vec<Fingerprint>> {
-        self.0.iter().filter_map(|(vdev, path)| fingerprint(vdev, path, u64::MAX).transpose()).collect()
+        let mut fingerprints = Vec::new();
+        for WrittenDisk { vdev, path } in &self.disks {
+            if let Some(taken) = fingerprint(vdev, path, u64::MAX)? {
+                fingerprints.push(taken);
+            }
+        }
+        Ok(fingerprints)
     }
 
     /// The first disk that has changed since these fingerprints were taken. A disk may have grown.
     pub fn changed(&self, taken: &[Fingerprint]) -> anyhow::Result<Option<&Path>> {
-        for (vdev, path) in &self.0 {
+        for WrittenDisk { vdev, path } in &self.disks {
             if let Some(then) = taken.iter().find(|then| then.vdev == *vdev)
                 && fingerprint(vdev, path, then.size)?.is_some_and(|now| now != *then)
             {
@@ -55,7 +75,7 @@ fn fingerprint(vdev: &str, path: &Path, size: u64) -> anyhow::Result<Option<Fing
         let size = size.min(medium.size());
         Ok(Fingerprint { vdev: vdev.to_owned(), size, crc: crc(&medium, size)? })
     };
-    match blk::Disk::open(path, false, false) {
+    match open_to_read(path) {
         Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(None),
         opened => opened.and_then(read).map(Some).with_context(|| path.display().to_string()),
     }

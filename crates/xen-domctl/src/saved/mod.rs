@@ -16,7 +16,7 @@ use nines_proto::ctl::{KeyEntry, MemberState};
 use nines_proto::records::{Keyed, Reason, Saved, Wanted, keys};
 
 use crate::cluster::{Cluster, about};
-use crate::volume::Surveyed;
+use crate::volume::VolumeDisk;
 use trailer::Trailer;
 
 /// How long another host may take to give back the lock of a saved domain, in milliseconds.
@@ -27,13 +27,14 @@ fn read(entry: &KeyEntry) -> anyhow::Result<Saved> {
 }
 
 /// Refuses a volume with a snapshot merge, which would roll back data under the saved guest. `advice` ends the message.
-pub fn refuse_merges(surveyed: &[Surveyed], advice: &str) -> Result<(), No> {
-    let Some(Surveyed { on, .. }) = surveyed.iter().find(|disk| disk.on.merges) else { return Ok(()) };
-    Err(No(format!("{}: a snapshot is being merged into it, or will be at its next activation; {advice}", on.volume)))
+pub fn refuse_merges(volume_disks: &[VolumeDisk], advice: &str) -> Result<(), No> {
+    let Some(VolumeDisk { lv, .. }) = volume_disks.iter().find(|disk| disk.lv.merges) else { return Ok(()) };
+    Err(No(format!("{}: a snapshot is being merged into it, or will be at its next activation; {advice}", lv.volume)))
 }
 
 impl Cluster {
-    /// The key of a saved domain. If the domain was started since it was saved, the key is deleted instead.
+    /// The key of a saved domain. `None`: the domain is not saved. If the domain was started since it was saved, the
+    /// key is deleted here.
     ///
     /// # Errors
     /// The cluster has no majority.
@@ -52,15 +53,18 @@ impl Cluster {
 
     /// The key of a saved domain as this host last saw it. This needs no majority.
     pub fn last_seen_saved(&mut self, name: &str) -> Option<Saved> {
-        let (_, entry) = self.client.get(&keys::saved(name), true).ok()?;
+        let entry = self.last_seen_key(&keys::saved(name)).ok()?;
         read(&entry?).ok()
     }
 
     /// As [`Self::last_seen_saved`], for all saved domains, with their names.
     pub fn all_saved(&mut self) -> anyhow::Result<Vec<(String, Saved)>> {
         let (_, entries) = self.client.keys(keys::SAVED, true).context(keys::SAVED)?;
-        let named =
-            |entry: &KeyEntry| Ok((entry.key.strip_prefix(keys::SAVED).unwrap_or_default().to_owned(), read(entry)?));
+        let named = |entry: &KeyEntry| {
+            let name = entry.key.strip_prefix(keys::SAVED).unwrap_or_default();
+            let saved = read(entry)?;
+            Ok((name.to_owned(), saved))
+        };
         entries.iter().map(named).collect()
     }
 

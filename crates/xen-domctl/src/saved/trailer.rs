@@ -19,8 +19,10 @@ use xen_host::domain::check_name;
 
 use crate::volume::write_cache::Caches;
 
+/// The first bytes of xl's image.
 const XL: &[u8] = b"Xen saved domain, xl format\n \0 \r";
 const MAGIC: &[u8; 16] = b"fivenines save 1";
+/// The length of the three numbers and the magic string at the end of the file.
 const FOOT: u64 = 32;
 /// Maximum length of the JSON, in bytes. It must hold a domain file of up to 1 MiB, with escapes.
 const MAX_JSON: u32 = 16 << 20;
@@ -39,6 +41,7 @@ pub struct Trailer {
     /// The CPU features that the guest has booted with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<GuestCpu>,
+    /// How many queues each of the guest's disks has.
     #[serde(default, skip_serializing_if = "Queues::is_empty")]
     pub queues: Queues,
     /// For each disk that the guest writes to and that is no volume, whether it has a write cache.
@@ -48,7 +51,7 @@ pub struct Trailer {
 
 /// Why a file cannot be restored.
 #[derive(Debug, thiserror::Error)]
-pub enum Unfit {
+pub enum NotRestorable {
     #[error("is not a saved domain")]
     Foreign,
     #[error("is not complete, or was saved by xl alone; so it is unknown whether the domain has run since")]
@@ -72,7 +75,7 @@ impl Trailer {
     ///
     /// # Errors
     /// The file was not written by `xen-domctl save`, or has changed since.
-    pub fn of(mut file: impl Read + Seek) -> Result<Self, Unfit> {
+    pub fn of(mut file: impl Read + Seek) -> Result<Self, NotRestorable> {
         let size = file.seek(SeekFrom::End(0))?;
         let mut read = |offset: u64, length: u64| {
             let mut bytes = Vec::new();
@@ -80,20 +83,20 @@ impl Trailer {
             file.by_ref().take(length).read_to_end(&mut bytes).map(|_| bytes)
         };
         if read(0, XL.len() as u64)? != XL {
-            return Err(Unfit::Foreign);
+            return Err(NotRestorable::Foreign);
         }
         let end = size.saturating_sub(FOOT);
-        let (image, length, crc) = numbers(&read(end, FOOT)?).ok_or(Unfit::NoTrailer)?;
+        let (image, length, crc) = numbers(&read(end, FOOT)?).ok_or(NotRestorable::NoTrailer)?;
         if length > MAX_JSON || image.checked_add(length.into()) != Some(end) {
-            return Err(Unfit::Damaged);
+            return Err(NotRestorable::Damaged);
         }
 
         let json = read(image, length.into())?;
         if crc32fast::hash(&json) != crc {
-            return Err(Unfit::Damaged);
+            return Err(NotRestorable::Damaged);
         }
         let trailer = serde_json::from_slice::<Self>(&json).ok();
-        trailer.filter(|trailer| check_name(&trailer.name).is_ok()).ok_or(Unfit::Damaged)
+        trailer.filter(|trailer| check_name(&trailer.name).is_ok()).ok_or(NotRestorable::Damaged)
     }
 }
 
@@ -101,7 +104,8 @@ impl Trailer {
 fn numbers(foot: &[u8]) -> Option<(u64, u32, u32)> {
     let (image, rest) = foot.strip_suffix(MAGIC)?.split_first_chunk()?;
     let (length, crc) = rest.split_first_chunk()?;
-    Some((u64::from_le_bytes(*image), u32::from_le_bytes(*length), u32::from_le_bytes(crc.try_into().ok()?)))
+    let crc: [u8; 4] = crc.try_into().ok()?;
+    Some((u64::from_le_bytes(*image), u32::from_le_bytes(*length), u32::from_le_bytes(crc)))
 }
 
 #[cfg(test)]
@@ -113,7 +117,7 @@ mod tests {
         {\"name\":\"g\",\"token\":\"t\",\"config\":\"c\",\"needs\":[]}\x26\0\0\0\0\0\0\0\x30\0\0\0\xc7\xdc\x94\xbc\
         fivenines save 1";
 
-    fn of(bytes: &[u8]) -> Result<Trailer, Unfit> {
+    fn of(bytes: &[u8]) -> Result<Trailer, NotRestorable> {
         Trailer::of(io::Cursor::new(bytes))
     }
 

@@ -28,35 +28,33 @@ pub enum Work {
     /// xl writes the domain's memory to `part`. Nothing is recorded in the cluster yet.
     Write {
         part: PathBuf,
+        /// The domain is to be unpaused afterwards.
         resume: bool,
     },
     /// The file of a save is complete, and the key `xen/saved/NAME` may have been written.
     Save {
         part: PathBuf,
         file: PathBuf,
+        /// The token in the file's trailer, which tells this save from any other.
         token: String,
     },
-    Restore {
-        resume: bool,
-    },
+    /// The domain is being built from its file. `resume`: it is to be unpaused afterwards.
+    Restore { resume: bool },
     /// This disk is being attached to the domain, or detached from it.
-    Disk {
-        specification: String,
-    },
+    Disk { specification: String },
     /// Rebuilding a rebooting domain that has no xl monitor process.
     Reboot,
     /// A rename. `was_up`: when it began, the domain was enrolled with the state `Up`.
-    Rename {
-        to: String,
-        was_up: bool,
-    },
+    Rename { to: String, was_up: bool },
 }
 
 impl Work {
+    /// Records the work in a file beside the domain's note.
     pub fn begin(&self, run: &RunDir, name: &str) -> anyhow::Result<()> {
         run.mark(name, Mark::Work, &serde_json::to_string(self)?)
     }
 
+    /// The recorded work of the domain. `None`: there is none.
     fn of(run: &RunDir, name: &str) -> anyhow::Result<Option<Self>> {
         let read = |text: String| {
             serde_json::from_str(&text)
@@ -66,7 +64,7 @@ impl Work {
     }
 
     /// Whether this work blocks the domain and is retried until it is finished. All other work is tried only once.
-    fn is_binding(&self) -> bool {
+    fn must_be_retried(&self) -> bool {
         matches!(self, Self::Save { .. } | Self::Restore { .. } | Self::Rename { .. })
     }
 
@@ -92,13 +90,13 @@ pub fn finish(context: &Context, run: &RunDir, name: &str, guard: &Guard) -> any
             let removed = remove(part);
             resumed.and(removed)
         }
-        Work::Save { part, file, token } => save::finish_save(context, run, &identity, (part, file), token),
+        Work::Save { part, file, token } => save::finish_save(context, run, &identity, part, file, token),
         Work::Restore { resume } => save::finish_restore(context, run, &identity, *resume),
         Work::Disk { specification } => finish_disk(context, run, &identity, specification),
         Work::Reboot => finish_reboot(context, run, &identity, guard),
         Work::Rename { to, was_up } => rename::finish(context, run, &identity, to, *was_up),
     };
-    if finished.is_err() && work.is_binding() {
+    if finished.is_err() && work.must_be_retried() {
         let noun = work.noun();
         return finished
             .context(format!("{name}: {noun} is unfinished, and xen-keeper or the next command tries again"));
@@ -119,10 +117,10 @@ pub fn conclude(
     match (done, finished) {
         (Ok(()), Ok(())) => Ok(()),
         (Err(error), Ok(())) => {
-            let text = format!("{error:#}; {}", context.seen(run, name));
+            let text = format!("{error:#}; {}", context.describe_state(run, name));
             Err(if error.is::<nines_cli::No>() { nines_cli::No(text).into() } else { anyhow!(text) })
         }
-        (Ok(()), Err(error)) => Err(anyhow!("{error:#}; {}", context.seen(run, name))),
+        (Ok(()), Err(error)) => Err(anyhow!("{error:#}; {}", context.describe_state(run, name))),
         (Err(error), Err(undo)) => Err(anyhow!("{error:#}; {undo:#}")),
     }
 }

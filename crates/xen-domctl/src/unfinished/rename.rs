@@ -1,4 +1,5 @@
-//! The steps of a rename. Each can be repeated, so a rename that was killed is finished, not undone.
+//! The steps of `xen-domctl rename`: they move the domain's lock, its note and its cluster keys to the new name. Each
+//! step can be repeated, so a rename that was killed is finished, not undone.
 
 use std::fs;
 
@@ -14,6 +15,7 @@ use xen_host::notes::{Mark, RunDir};
 use crate::cluster::Cluster;
 use crate::context::Context;
 
+/// Renames the domain to `to`. `was_up`: it was enrolled with the state `Up` when the rename began.
 pub fn finish(context: &Context, run: &RunDir, identity: &Identity, to: &str, was_up: bool) -> anyhow::Result<()> {
     let name = &identity.name;
     let mut cluster = context.cluster()?;
@@ -54,6 +56,7 @@ pub fn finish(context: &Context, run: &RunDir, identity: &Identity, to: &str, wa
     if cluster.require_ours(name).is_ok() { cluster.release(name) } else { Ok(()) }
 }
 
+/// Renames what only this host has: the domain's marker files, its name in xl, and xl's log.
 fn rename_here(context: &Context, run: &RunDir, identity: &Identity, to: &str) -> anyhow::Result<()> {
     let name = &identity.name;
     if run.marked(name, Mark::Paused).is_some() {
@@ -88,9 +91,9 @@ fn move_copies(cluster: &mut Cluster, name: &str, to: &str) -> anyhow::Result<()
     Ok(())
 }
 
-/// The record has the id by which the guest's earlier backups are found.
+/// Moves the record of the backups to the new name. It has the id by which the guest's earlier backups are found.
 fn move_backups(cluster: &mut Cluster, name: &str, to: &str) -> anyhow::Result<()> {
-    while let (_, Some(record)) = cluster.client.get(&keys::backup(name), false)? {
+    while let Some(record) = cluster.current_key(&keys::backup(name))? {
         cluster.client.put(&keys::backup(to), &record.value, None, KeyOwner::Cluster)?;
         cluster.replace(keys::backup(name), None, record.revision)?;
     }
@@ -100,7 +103,7 @@ fn move_backups(cluster: &mut Cluster, name: &str, to: &str) -> anyhow::Result<(
 fn move_enrolment(cluster: &mut Cluster, name: &str, to: &str, was_up: bool) -> anyhow::Result<()> {
     // If this host fails now, the keepers must not start the domain under both names.
     cluster.want(name, Wanted::Stopped, &Reason::Renamed { to: to.into() })?;
-    while let Some(Keyed { revision, value: mut enrolment }) = cluster.enrolment(name, false)? {
+    while let Some(Keyed { revision, value: mut enrolment }) = cluster.enrolment(name)? {
         // Append the new name: in a domain file, the last assignment wins.
         enrolment.file = format!("{}\nname = \"{to}\"\n", enrolment.file.trim_end());
         if was_up {
@@ -108,7 +111,7 @@ fn move_enrolment(cluster: &mut Cluster, name: &str, to: &str, was_up: bool) -> 
             enrolment.why = Reason::None;
         }
         cluster.replace(keys::domain(to), Some(serde_json::to_string(&enrolment)?), 0)?;
-        if let (_, Some(outages)) = cluster.client.get(&keys::outages(name), false)? {
+        if let Some(outages) = cluster.current_key(&keys::outages(name))? {
             cluster.client.put(&keys::outages(to), &outages.value, None, KeyOwner::Cluster)?;
         }
         cluster.replace(keys::domain(name), None, revision)?;

@@ -1,4 +1,5 @@
-//! Completes or undoes a save or a restore.
+//! Completes or undoes `xen-domctl save` and `restore`, after the command has ended or was killed. Afterwards the
+//! domain either runs or is saved, never both.
 
 use std::path::Path;
 
@@ -17,7 +18,8 @@ pub fn finish_save(
     context: &Context,
     run: &RunDir,
     identity: &Identity,
-    (part, file): (&Path, &Path),
+    part: &Path,
+    file: &Path,
     token: &str,
 ) -> anyhow::Result<()> {
     let name = &identity.name;
@@ -57,7 +59,7 @@ pub fn finish_restore(context: &Context, run: &RunDir, identity: &Identity, resu
 
 /// Undoes [`Cluster::keep_saved`].
 pub fn keep_running(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
-    if cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.why == Reason::Saved) {
+    if cluster.enrolment(name)?.is_some_and(|enrolled| enrolled.value.why == Reason::Saved) {
         cluster.want(name, Wanted::Up, &Reason::None)?;
     }
     Ok(())

@@ -53,6 +53,7 @@ pub struct Disk<'a> {
     pub volumes: BTreeSet<String>,
 }
 
+/// vg-tool's reports of the disks and of the volumes on them. The commands that place data ask it for free space.
 #[derive(Debug)]
 pub struct Disks {
     /// The disks that are reachable.
@@ -67,6 +68,7 @@ impl Disks {
     pub fn read(vg_tool: &VgTool, situation: &Situation) -> anyhow::Result<Self> {
         let mut rows: Vec<Row> =
             vg_tool.report("pvs", "pv_name,pv_host,pv_attr,pv_size,pv_free,vg_name,vg_attr,vg_uuid,pv_uuid")?;
+        // Keep the disks that are in a clustered group (`c`), and are not missing (`m`).
         rows.retain(|row| row.vg_attr.ends_with('c') && !row.pv_attr.ends_with('m'));
         for row in rows.iter_mut().filter(|row| row.pv_host.is_empty()) {
             situation.node.clone_into(&mut row.pv_host);
@@ -75,6 +77,7 @@ impl Disks {
         Ok(Self { rows, unwritable, segments: vg_tool.report("lvs --all", "vg_name,lv_name,lv_attr,devices")? })
     }
 
+    /// The disks that can take new data.
     fn allocatable(&self) -> impl Iterator<Item = &Row> {
         self.rows.iter().filter(|disk| disk.pv_attr.starts_with('a') && !self.unwritable.contains(&disk.pv_uuid))
     }
@@ -95,7 +98,10 @@ impl Disks {
     pub fn lacks_disk(&self, volume: &str) -> bool {
         let unwritable = || self.rows.iter().filter(|disk| self.unwritable.contains(&disk.pv_uuid));
         let mut segments = self.segments.iter().filter(|segment| segment.volume() == volume);
-        segments.any(|it| it.lv_attr.get(8..9) == Some("p") || unwritable().any(|disk| it.is_on(&disk.pv_name)))
+        segments.any(|segment| {
+            let is_partial = segment.lv_attr.get(8..9) == Some("p");
+            is_partial || unwritable().any(|disk| segment.is_on(&disk.pv_name))
+        })
     }
 
     pub fn of_host<'a>(&'a self, host: &'a str) -> impl Iterator<Item = Disk<'a>> {

@@ -1,10 +1,12 @@
-//! Activates and deactivates a domain's volumes through vg-tool(8).
+//! Runs vg-tool(8) for the other modules. It finds the volumes behind a domain's disks, and activates, deactivates and
+//! changes them.
 
 pub mod disks;
 pub mod paths;
 pub mod write_cache;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,6 +15,7 @@ use anyhow::{Context, anyhow, bail};
 use nines_cli::log;
 use nines_proto::records::copies::Copy;
 use nines_proto::records::{Access, Use, Volume};
+use nines_sys::blk::Disk;
 use nines_sys::poll::Polling;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -57,10 +60,11 @@ impl Active {
 
 /// A disk of a domain that is on a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Surveyed {
+pub struct VolumeDisk {
     /// The disk's index in the domain's list.
     pub disk: usize,
-    pub on: Listed,
+    /// The volume's row in vg-tool's list.
+    pub lv: Listed,
 }
 
 /// A disk of a domain whose volume no longer exists in its group.
@@ -70,6 +74,15 @@ pub struct Removed {
     pub disk: usize,
     /// The missing volume, as VG/LV.
     pub volume: String,
+}
+
+/// A domain's disks, sorted by what their paths lead to. Other disks, such as files, are in none of the lists.
+#[derive(Debug, Default)]
+pub struct DiskLookup {
+    pub found: Vec<VolumeDisk>,
+    pub removed: Vec<Removed>,
+    /// The paths that lead to an internal part of a volume, such as a leg.
+    pub hidden: Vec<PathBuf>,
 }
 
 /// vg-tool, or the program that `$VG_TOOL` names.
@@ -88,14 +101,18 @@ impl VgTool {
     ///
     /// # Errors
     /// vg-tool has no answer, or a disk names a volume that its group lacks.
-    pub fn survey(&self, domain: &Domain) -> anyhow::Result<Vec<Surveyed>> {
-        self.survey_degraded(domain, &[]).map(|(found, _)| found)
+    pub fn volume_disks(&self, domain: &Domain) -> anyhow::Result<Vec<VolumeDisk>> {
+        self.volume_disks_degraded(domain, &[]).map(|(found, _)| found)
     }
 
-    /// As [`Self::survey`], but the volumes of `copies` may have been removed. Also returns the disks on removed
+    /// As [`Self::volume_disks`], but the volumes of `copies` may have been removed. Also returns the disks on removed
     /// volumes.
-    pub fn survey_degraded(&self, domain: &Domain, copies: &[Copy]) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>)> {
-        let (found, removed, hidden) = self.look_up(domain)?;
+    pub fn volume_disks_degraded(
+        &self,
+        domain: &Domain,
+        copies: &[Copy],
+    ) -> anyhow::Result<(Vec<VolumeDisk>, Vec<Removed>)> {
+        let DiskLookup { found, removed, hidden } = self.look_up(domain)?;
         if let Some(path) = hidden.first() {
             bail!("{}: is only a part of a volume; name the volume itself", path.display());
         }
@@ -107,11 +124,11 @@ impl VgTool {
 
     /// Sorts the domain's disks into three lists: existing volumes, volumes that their group lacks, and hidden parts of
     /// volumes.
-    pub fn look_up(&self, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>, Vec<PathBuf>)> {
+    pub fn look_up(&self, domain: &Domain) -> anyhow::Result<DiskLookup> {
         let paths = domain.disks.iter().enumerate().filter_map(|(disk, entry)| Some((disk, entry.path()?)));
         let candidates: Vec<_> = paths.filter(|(_, path)| paths::may_be_volume(path)).collect();
         if candidates.is_empty() {
-            return Ok((Vec::new(), Vec::new(), Vec::new()));
+            return Ok(DiskLookup::default());
         }
         let table = self.list_for(&candidates.iter().map(|(_, path)| *path).collect::<Vec<_>>())?;
         let mut found = Vec::new();
@@ -119,14 +136,14 @@ impl VgTool {
         let mut hidden = Vec::new();
         for (disk, path) in candidates {
             if let Some(row) = paths::volume_at(path, &table) {
-                found.push(Surveyed { disk, on: row.clone() });
+                found.push(VolumeDisk { disk, lv: row.clone() });
             } else if paths::volume_id(path).is_some_and(|id| paths::is_hidden(&id, &table)) {
                 hidden.push(path.to_owned());
             } else {
                 missing.extend(paths::missing_volume(path, &table).map(|volume| Removed { disk, volume }));
             }
         }
-        Ok((found, missing, hidden))
+        Ok(DiskLookup { found, removed: missing, hidden })
     }
 
     /// The volumes of a domain that was started earlier. Each one is listed once, with the domain's strongest access to
@@ -135,7 +152,8 @@ impl VgTool {
     /// # Errors
     /// vg-tool has no answer.
     pub fn uses(&self, domain: &Domain) -> anyhow::Result<Vec<Use>> {
-        Ok(uses(domain, &self.look_up(domain)?.0))
+        let found = self.look_up(domain)?.found;
+        Ok(uses(domain, &found))
     }
 
     /// As [`Self::uses`] for several domains, with only one run of vg-tool.
@@ -143,15 +161,18 @@ impl VgTool {
         let mut paths = domains.iter().flat_map(|domain| &domain.disks).filter_map(|disk| disk.path());
         let table = if paths.any(paths::may_be_volume) { self.list()? } else { Vec::new() };
         let of = |domain: &Domain| {
-            let on = |disk: usize| {
-                Some(Surveyed { disk, on: paths::volume_at(domain.disks[disk].path()?, &table)?.clone() })
+            let on_volume = |disk: usize| {
+                let path = domain.disks[disk].path()?;
+                let row = paths::volume_at(path, &table)?;
+                Some(VolumeDisk { disk, lv: row.clone() })
             };
-            uses(domain, &(0..domain.disks.len()).filter_map(on).collect::<Vec<_>>())
+            let found: Vec<_> = (0..domain.disks.len()).filter_map(on_volume).collect();
+            uses(domain, &found)
         };
         Ok(domains.iter().map(of).collect())
     }
 
-    /// The UUIDs of the group and the volume that has this name now.
+    /// The UUIDs of the group and the volume that has this name now. `None`: there is no such volume.
     pub fn id_of(&self, volume: &Volume) -> anyhow::Result<Option<String>> {
         Ok(self.list()?.into_iter().find(|row| row.volume == *volume).map(|row| row.id))
     }
@@ -200,6 +221,7 @@ impl VgTool {
         Ok(tables.into_iter().flat_map(BTreeMap::into_values).flatten().collect())
     }
 
+    /// Activates, parks or deactivates one volume. vg-tool is interrupted when `stop` becomes readable.
     pub fn set(&self, used: &Use, active: Active, stop: Option<BorrowedFd<'_>>) -> anyhow::Result<()> {
         let name = used.volume.to_string();
         self.program.run(&["lvchange", active.option(used), &name], VG_TOOL_TIMEOUT, stop).map(drop).context(name)
@@ -326,19 +348,29 @@ impl VgTool {
     }
 }
 
-/// The volumes in a survey. Each one is listed once, with the domain's strongest access to it.
+/// The volumes of these disks. Each one is listed once, with the domain's strongest access to it.
 #[must_use]
-pub fn uses(domain: &Domain, surveyed: &[Surveyed]) -> Vec<Use> {
+pub fn uses(domain: &Domain, volume_disks: &[VolumeDisk]) -> Vec<Use> {
     let mut uses: Vec<Use> = Vec::new();
-    for Surveyed { disk, on } in surveyed {
+    for VolumeDisk { disk, lv } in volume_disks {
         let access = domain.disks[*disk].access;
-        match uses.iter_mut().find(|used| used.id == on.id) {
+        match uses.iter_mut().find(|used| used.id == lv.id) {
             Some(used) => used.access = used.access.max(access),
-            None => uses.push(Use { volume: on.volume.clone(), id: on.id.clone(), access }),
+            None => uses.push(Use { volume: lv.volume.clone(), id: lv.id.clone(), access }),
         }
     }
     uses.sort_by(|a, b| a.volume.cmp(&b.volume));
     uses
+}
+
+/// Opens a volume or a disk for reading, without the page cache.
+pub fn open_to_read(path: &Path) -> io::Result<Disk> {
+    Disk::open(path, false, false)
+}
+
+/// Opens a volume or a disk for reading and writing, without the page cache. Others may have it open too.
+pub fn open_to_write(path: &Path) -> io::Result<Disk> {
+    Disk::open(path, true, false)
 }
 
 const COLUMNS: &str =
@@ -376,8 +408,12 @@ fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
             has_snapshot: volume.starts_with(['o', 'O']),
             merges: volume.starts_with('O'),
             tags: tags.split_terminator(',').map(String::from).collect(),
-            names: [path.to_owned(), mapper.to_owned()],
-            device: major.parse().ok().zip(minor.parse().ok()),
+            path: path.to_owned(),
+            mapper_path: mapper.to_owned(),
+            device: match (major.parse(), minor.parse()) {
+                (Ok(major), Ok(minor)) => Some((major, minor)),
+                _ => None,
+            },
         });
     }
     Ok(rows)
@@ -385,11 +421,11 @@ fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
 
 /// Replaces each path of a volume by the volume's canonical path. Another path, such as a link, could lead to a
 /// different device on another host, or to nothing while the volume is inactive.
-pub fn use_own_names(domain: &mut Domain, surveyed: &[Surveyed]) {
-    for Surveyed { disk, on } in surveyed {
+pub fn use_own_names(domain: &mut Domain, volume_disks: &[VolumeDisk]) {
+    for VolumeDisk { disk, lv } in volume_disks {
         let path = domain.disks[*disk].path().and_then(Path::to_str);
-        if path.is_some_and(|path| !on.names.iter().any(|name| name == path)) {
-            domain.point_disk(*disk, &on.names[0]);
+        if path.is_some_and(|path| path != lv.path && path != lv.mapper_path) {
+            domain.point_disk(*disk, &lv.path);
         }
     }
 }

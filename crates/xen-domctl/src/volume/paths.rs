@@ -21,6 +21,7 @@ const BY_ID: &str = "/dev/disk/by-id";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
     pub volume: Volume,
+    /// The UUIDs of the group and of the volume, joined and without dashes.
     pub id: String,
     /// The volume's group is clustered, so the volume may be active on another host.
     pub clustered: bool,
@@ -36,8 +37,10 @@ pub struct Listed {
     /// A snapshot is being merged into the volume, or will be at the next activation.
     pub merges: bool,
     pub tags: Vec<String>,
-    /// The volume's two paths below /dev.
-    pub names: [String; 2],
+    /// `/dev/VG/LV`.
+    pub path: String,
+    /// The volume's path in /dev/mapper.
+    pub mapper_path: String,
     /// The volume's major and minor number while it is active here.
     pub device: Option<(u64, u64)>,
 }
@@ -80,7 +83,8 @@ pub fn missing_volume(path: &Path, table: &[Listed]) -> Option<String> {
     }
     let place = follow(path);
     table.iter().find_map(|row| {
-        let [own, mapper] = row.names.each_ref().map(Path::new);
+        let own = Path::new(&row.path);
+        let mapper = Path::new(&row.mapper_path);
         let name = if place.parent() == own.parent() {
             place.file_name()?.to_str()?.to_owned()
         } else {
@@ -104,16 +108,18 @@ pub fn is_hidden(id: &str, table: &[Listed]) -> bool {
     table.iter().any(is_in_group) && table.iter().all(|row| row.id != id)
 }
 
+/// Whether `place` is one of the paths that the volume has while it is active.
 fn is_name(place: &Path, row: &Listed) -> bool {
-    let mapper = Path::new(&row.names[1]);
+    let mapper = Path::new(&row.mapper_path);
     let by_id = || {
         let name = place.strip_prefix(BY_ID).ok()?.to_str()?;
         let named = name.strip_prefix("dm-name-").is_some_and(|name| mapper.file_name().is_some_and(|own| own == name));
         Some(named || name.strip_prefix("dm-uuid-LVM-").is_some_and(|id| id == row.id))
     };
-    place == Path::new(&row.names[0]) || place == mapper || by_id().unwrap_or(false)
+    place == Path::new(&row.path) || place == mapper || by_id().unwrap_or(false)
 }
 
+/// The major and minor number of the block device at `path`.
 fn device(path: &Path) -> Option<(u64, u64)> {
     let metadata = fs::metadata(path).ok().filter(|metadata| metadata.file_type().is_block_device())?;
     Some((major(metadata.rdev()), minor(metadata.rdev())))
@@ -168,7 +174,8 @@ mod tests {
             has_snapshot: false,
             merges: false,
             tags: Vec::new(),
-            names: [format!("/dev/{vg}/{lv}"), format!("/dev/mapper/{mapper}")],
+            path: format!("/dev/{vg}/{lv}"),
+            mapper_path: format!("/dev/mapper/{mapper}"),
             device: None,
         };
         vec![row("nines-vg", "a-b", "nines--vg-a--b"), row("xen", "web", "xen-web")]

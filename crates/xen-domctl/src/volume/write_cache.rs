@@ -12,13 +12,13 @@ use nines_sys::blk;
 use nix::sys::stat::{major, minor};
 use xen_host::domain::Domain;
 
-use crate::volume::Surveyed;
+use crate::volume::VolumeDisk;
 
 /// Whether each disk has a write cache, by its path.
 pub type Caches = BTreeMap<String, bool>;
 
 /// The cache modes of the disks that the guest writes to, except volumes.
-pub(crate) fn of(domain: &Domain, volumes: &[Surveyed]) -> Caches {
+pub(crate) fn of(domain: &Domain, volumes: &[VolumeDisk]) -> Caches {
     let others =
         domain.disks.iter().enumerate().filter(|(index, _)| volumes.iter().all(|volume| volume.disk != *index));
     let written = others.filter(|(_, disk)| disk.access != Access::Read).filter_map(|(_, disk)| disk.path());
@@ -30,7 +30,8 @@ pub(crate) fn check(caches: &Caches) -> Result<(), String> {
     let Some((path, had)) = caches.iter().find(|(path, had)| has_cache(path.as_ref()) == Some(!**had)) else {
         return Ok(());
     };
-    let (here, there) = if *had { ("no", "one") } else { ("a", "none") };
+    let here = if *had { "no" } else { "a" };
+    let there = if *had { "one" } else { "none" };
     Err(format!(
         "its disk {path} has {here} write cache on this host and had {there} before, which a running guest does not learn; \
          shut the guest down and start it here, or give it a volume"

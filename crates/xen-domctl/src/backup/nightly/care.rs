@@ -1,5 +1,8 @@
-//! The nightly care of the repository: a part of it is read back, and old backups are removed. Both need it alone, so the
-//! host that finishes last does them for all. They give way to a backup or a restore, and the next run takes them up.
+//! The nightly upkeep of the restic repository, called its care: a part of the repository is read back to verify it,
+//! and expired backups are removed.
+//!
+//! Both steps need the repository's lock exclusively, so the host that finishes its backups last does them for the
+//! whole cluster. They are interrupted when a backup or a restore waits for the lock, and the next run tries again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -32,6 +35,8 @@ pub fn unlock(restic: &Restic<'_>) -> anyhow::Result<()> {
     restic.run(&["unlock", "--quiet"]).map(drop).context("restic cannot open the repository")
 }
 
+/// Verifies and prunes, unless that is done for the night that began at `night`, or another host uses the repository.
+/// Failures are added to `outcome`.
 pub(super) fn run(
     work: &Work<'_>,
     restic: &Restic<'_>,
@@ -40,13 +45,15 @@ pub(super) fn run(
     outcome: &mut Outcome,
 ) -> anyhow::Result<()> {
     let seen: Repository = records::last_seen(work.context, keys::REPOSITORY);
-    if is_checked(&seen, night) && is_since(seen.pruned, night) && !outcome.has_saved && outcome.failed.is_empty() {
+    let is_done_tonight = is_checked(&seen, night) && is_since(seen.pruned, night);
+    if is_done_tonight && !outcome.has_saved && outcome.failed.is_empty() {
         return Ok(());
     }
 
     let record = change(&mut work.context.cluster()?, |record| record.since = record.since.or(Some(now())))?;
-    let last = record.damaged.max(record.since).unwrap_or(0).max(record.pruned);
-    let purpose = if now().saturating_sub(last) < OVERDUE_SECONDS { Purpose::Care } else { Purpose::OverdueCare };
+    let last_finished = record.damaged.max(record.since).unwrap_or(0).max(record.pruned);
+    let purpose =
+        if now().saturating_sub(last_finished) < OVERDUE_SECONDS { Purpose::Care } else { Purpose::OverdueCare };
     let Some(locked) = lock::repository(work, purpose, LOCK_TIMEOUT)? else { return Ok(()) };
     unlock(restic)?;
 
@@ -79,7 +86,8 @@ fn is_checked(record: &Repository, night: u64) -> bool {
     record.checked.iter().chain(&record.damaged).any(|time| is_since(*time, night))
 }
 
-/// An error that comes of giving way is no failure. A restic that was killed for it has left its lock behind.
+/// Fails if the care was interrupted, so that restic's resulting error is not counted as a failure. Also removes the
+/// lock that the killed restic has left in the repository.
 fn end_if_called_off(work: &Work<'_>, restic: &Restic<'_>) -> anyhow::Result<()> {
     let checked = work.check();
     if checked.is_err() {
@@ -88,6 +96,7 @@ fn end_if_called_off(work: &Work<'_>, restic: &Restic<'_>) -> anyhow::Result<()>
     checked
 }
 
+/// Edits the cluster's record of the repository.
 fn change(cluster: &mut Cluster, edit: impl Fn(&mut Repository)) -> anyhow::Result<Repository> {
     records::change(cluster, keys::REPOSITORY, edit)
 }
@@ -138,6 +147,7 @@ impl Care<'_> {
         Ok(())
     }
 
+    /// Removes the nightly backups that have expired, each by the KEEP setting of its guest.
     fn prune(&mut self, outcome: &mut Outcome) -> anyhow::Result<()> {
         // The hosts' own files have no guest, and the policy without a domain. A removed guest has no record.
         let guests = records::all(&mut self.cluster)?
@@ -161,7 +171,10 @@ impl Care<'_> {
         for (keep, guests) in &policies {
             let all = keep.expired(self.restic, &self.catalog, &self.record.cluster)?;
             // Under its former name a guest may have had a longer policy.
-            let owner = |it: &Stored| Some((it.guest()?.to_owned(), it.name().unwrap_or_default().to_owned()));
+            let owner = |it: &Stored| {
+                let guest = it.guest()?.to_owned();
+                Some((guest, it.name().unwrap_or_default().to_owned()))
+            };
             expired.extend(all.into_iter().filter(|it| guests.contains(&owner(it))).map(|it| it.id));
         }
         for ids in expired.chunks(1000) {

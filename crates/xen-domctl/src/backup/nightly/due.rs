@@ -21,10 +21,12 @@ pub fn expect(cluster: &mut Cluster, is_skipped: impl Fn(&str) -> bool) -> anyho
     for name in present.union(&recorded.keys().collect()) {
         let skipped = present.contains(name) && is_skipped(name);
         let is_expected = present.contains(name) && !skipped;
-        let former = recorded.get(*name).map(|backup| (backup.expected.is_some(), backup.skipped));
-        if (is_expected, skipped) != former.unwrap_or_default() {
+        let former = recorded.get(*name);
+        let was_expected = former.is_some_and(|backup| backup.expected.is_some());
+        let was_skipped = former.is_some_and(|backup| backup.skipped);
+        if is_expected != was_expected || skipped != was_skipped {
             records::change(cluster, &keys::backup(name), |backup: &mut Backup| {
-                backup.expected = is_expected.then(|| backup.expected.unwrap_or_else(now));
+                backup.expected = if is_expected { Some(backup.expected.unwrap_or_else(now)) } else { None };
                 backup.skipped = skipped;
             })?;
         }
@@ -59,6 +61,7 @@ fn choose(situation: &Situation, recorded: &BTreeMap<String, Backup>, night: u64
     due.into_iter().map(|(name, _)| name.clone()).collect()
 }
 
+/// The domains that are enrolled, or that some host has.
 fn domains(situation: &Situation) -> BTreeSet<&String> {
     situation.domains.keys().chain(situation.held.keys()).collect()
 }

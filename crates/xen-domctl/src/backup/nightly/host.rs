@@ -1,5 +1,6 @@
-//! Saves what a new host needs in order to take the place of this one: each night, and when the domains or the settings
-//! have changed.
+//! Backs up this host's own files, so that a new host can take its place: the configuration, the files that guests boot
+//! from, and a script `restore-all` that restores all domains. They go to restic as one tar archive, once each night,
+//! and again when the domains or the settings have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -21,6 +22,7 @@ use crate::backup::work::Work;
 use crate::backup::{quoted, records, to_restic};
 use crate::enrolled::rules::typed;
 
+/// The files and directories that are saved.
 const FILES: &str = "/etc/cluster /etc/hosts /etc/lvm/lvm.conf /etc/lvm/backup /etc/network /etc/xen";
 /// The beginning of the script `restore-all`. domu-restore refuses a name that is taken.
 const REFUSE_TAKEN_NAMES: &str =
@@ -29,6 +31,7 @@ const REFUSE_TAKEN_NAMES: &str =
 const REPORT_MISSING: &str =
     r#"do [ -e "/etc/xen/$name.cfg" ] || { echo "$name: is not restored" >&2; status=1; }; done; exit $status"#;
 
+/// Makes the backup, unless the last one has the same state.
 pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow::Result<()> {
     let mut cluster = work.context.cluster()?;
     let owner = records::owner(work.context)?;
@@ -41,6 +44,7 @@ pub fn save(work: &Work<'_>, restic: &Restic<'_>, settings: &Settings) -> anyhow
 
     let [script_file, rules_file, stamp_file, archive] =
         ["restore-all", "settings", "saved", "host.tar"].map(|name| Path::new(STATE_FOLDER).join(name));
+    // The stamp is a checksum of all that calls for a new backup.
     let repository = settings.get("RESTIC_REPOSITORY");
     let text = fs::read(FILE).ok();
     let guests: Vec<_> = expected.iter().map(|name| (&recorded[*name].guest, recorded[*name].time.is_some())).collect();
@@ -103,7 +107,7 @@ impl RestoreScript<'_> {
         let remark = if is_another { "# it had no backup yet: " } else { "" };
 
         let enrolment = self.situation.domains.get(name).map(|enrolled| &enrolled.value);
-        format!("{remark}{}\n", restore_line(self.cluster_id, (name, renamed), enrolment))
+        format!("{remark}{}\n", restore_line(self.cluster_id, name, renamed, enrolment))
     }
 }
 
@@ -130,8 +134,9 @@ fn rules(settings: &Settings, domains: &[&String]) -> String {
     lines.join("\n") + "\n"
 }
 
-/// `renamed` is the guest's id, if its name would not find its newest backup.
-fn restore_line(cluster: &str, (name, renamed): (&str, Option<&str>), enrolment: Option<&Enrolment>) -> String {
+/// The line of the script that restores and enrolls one domain. `renamed` is the guest's id, if its name would not find
+/// its newest backup.
+fn restore_line(cluster: &str, name: &str, renamed: Option<&str>, enrolment: Option<&Enrolment>) -> String {
     let name = quoted(name);
     let backup = renamed.map_or_else(|| name.clone(), |guest| format!("--keep-mac {}", quoted(guest)));
     let restore = format!("domu-restore --restic --cluster {} {backup} {name}", quoted(cluster));
@@ -148,6 +153,6 @@ fn restore_line(cluster: &str, (name, renamed): (&str, Option<&str>), enrolment:
 fn the_script_keeps_the_rules_as_text_and_starts_no_stopped_domain() {
     let up = Enrolment { class: 1, delay: 120, apart: vec!["it's$(x)".into()], ..Enrolment::default() };
     let line = r"domu-restore --restic --cluster c1 a a && { xen-domctl enroll a --apart 'it'\''s$(x)' --class 1 || status=1; }";
-    assert_eq!(restore_line("c1", ("a", None), Some(&up)), line);
-    assert!(restore_line("c1", ("a", None), Some(&Enrolment { state: Wanted::Stopped, ..up })).contains(" a a # "));
+    assert_eq!(restore_line("c1", "a", None, Some(&up)), line);
+    assert!(restore_line("c1", "a", None, Some(&Enrolment { state: Wanted::Stopped, ..up })).contains(" a a # "));
 }

@@ -1,5 +1,5 @@
-//! `domu-backup --all`: the backups that are due, this host's own files, and then the care of the repository. A failure
-//! of one of these does not stop the others.
+//! `domu-backup --all`, the nightly job. It backs up the domains that are due on this host, then this host's own files,
+//! and then verifies and prunes the repository. A failure of one step does not stop the others.
 
 mod care;
 mod due;
@@ -29,13 +29,17 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// What has become of a run so far.
 #[derive(Debug, Default)]
 struct Outcome {
+    /// The names of the steps that have failed.
     failed: Vec<String>,
+    /// At least one domain's backup has worked.
     has_saved: bool,
+    /// restic has said that the repository is full.
     is_full: bool,
 }
 
 impl Outcome {
-    /// A backup that was called off is no failure: the next run makes it, on the host that has the domain then.
+    /// Logs and notes the failure of the step `what`, if it has failed. A backup that was called off is no failure: the
+    /// next run makes it, on the host that has the domain then.
     fn add(&mut self, what: &str, result: anyhow::Result<()>) {
         if let Some(error) = result.err().filter(|error| !error.is::<CalledOff>()) {
             log(format_args!("{error:#}"));
@@ -45,7 +49,8 @@ impl Outcome {
     }
 }
 
-/// Connects to cluster-join, which may just be restarting: this unit has no order to it.
+/// Connects to cluster-join, and waits a while for quorum. The daemon may just be restarting, because systemd does not
+/// order this job after it.
 fn connect(context: &Context) -> anyhow::Result<Cluster> {
     let polling = Polling::new(RECONNECT_TIMEOUT, LOCK_POLL_INTERVAL);
     loop {

@@ -1,4 +1,5 @@
-//! Refuses a name that may mean several backups, and prints the command for each of them.
+//! domu-restore takes a domain's name for its newest backup. If it is in doubt which backup that is, this file refuses
+//! the restore, and prints a command line for each backup that may be meant.
 
 use anyhow::bail;
 use backup_store::catalog::Stored;
@@ -8,7 +9,7 @@ use nines_cli::{No, clean, log};
 use crate::backup::args::Restore;
 use crate::backup::quoted;
 
-/// `last` is the backup that the name would mean without these `objections`.
+/// Fails unless `objections` is empty. `last` is the backup that the name would mean without them.
 pub fn refuse(args: &Restore, last: &Stored, objections: &[Objection<'_>]) -> anyhow::Result<()> {
     if objections.is_empty() {
         return Ok(());
@@ -29,6 +30,7 @@ pub fn refuse(args: &Restore, last: &Stored, objections: &[Objection<'_>]) -> an
 
 /// The same command line for another backup.
 fn command(args: &Restore, backup: &Stored) -> String {
+    // All fields are named, so that a new option cannot be forgotten here.
     let Restore {
         input: _,
         restic: _,
@@ -62,7 +64,11 @@ fn command(args: &Restore, backup: &Stored) -> String {
     ];
     let mut words = vec!["domu-restore --restic".to_owned()];
     words.extend(flags.into_iter().filter(|(_, is_set)| **is_set).map(|(flag, _)| flag.to_owned()));
-    words.extend(values.into_iter().filter_map(|(option, value)| Some(format!("{option} {}", quoted(&value?)))));
+    for (option, value) in values {
+        if let Some(value) = value {
+            words.push(format!("{option} {}", quoted(&value)));
+        }
+    }
     words.extend([backup.label()].iter().chain(name).map(|word| quoted(word)));
     words.join(" ")
 }

@@ -1,4 +1,8 @@
-//! `domu-restore --extract`: tells the script lib/extract where the volumes of a backup are, and is that script's two helpers.
+//! `domu-restore --extract`: prints one file of the guest from a backup, without a restore.
+//!
+//! The shell script lib/extract makes the backup's volumes readable with nbdkit. This file runs that script. The script
+//! in turn runs this program under two other names: [`READER`] reads bytes of a volume, and [`EXTRACTOR`] finds the
+//! file in the guest's file systems.
 
 use std::io::{BufWriter, IsTerminal, Write};
 use std::os::fd::AsFd;
@@ -58,6 +62,7 @@ pub fn extract_unprivileged() -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
+/// Checks the argument of `--extract`, and that the output may be written, before any backup is opened.
 pub fn check(path: &Path) -> anyhow::Result<()> {
     let bytes = path.as_os_str().as_bytes();
     ensure!(matches!(bytes, [b'/' | b'(', ..]), "--extract {}: the path must begin with /", path.display());
@@ -66,6 +71,7 @@ pub fn check(path: &Path) -> anyhow::Result<()> {
     needs_root()
 }
 
+/// Runs the script for the guest's file `path`, and returns its exit status.
 pub fn print(work: &Work<'_>, source: Source<'_>, path: &Path) -> anyhow::Result<Exit> {
     let mut end = source.start;
     let mut ranges = Vec::new();
@@ -89,7 +95,7 @@ pub fn print(work: &Work<'_>, source: Source<'_>, path: &Path) -> anyhow::Result
         }
     }
     // restic checks what it reads of a stream. A file has only one checksum for each volume.
-    let unchecked = matches!(source.place, Place::File(_)).then_some(source);
+    let unchecked = if matches!(source.place, Place::File(_)) { Some(source) } else { None };
 
     work.undo.later(Step::RemoveFolder(folder.clone()))?;
     std::fs::DirBuilder::new().mode(0o700).create(&folder)?;

@@ -1,5 +1,7 @@
-//! Overwrites a stopped domain's volumes. Nothing can be undone here. So all that they lack is checked first, and a tag keeps
-//! the domain from starting on volumes that are only half written.
+//! `domu-restore --in-place` and `xen-domctl rollback`: overwrites a stopped domain's volumes with a backup.
+//!
+//! That cannot be undone. So all data that has to be written is first read from the backup and checked. While the
+//! volumes are being written, they have a tag that keeps the domain from starting.
 
 use anyhow::{bail, ensure};
 use backup_store::contents::Saved;
@@ -23,6 +25,7 @@ struct Target<'a> {
     /// The index of its volume in the backup.
     index: usize,
     part: &'a Part,
+    /// The pieces that have to be written.
     lacking: Lacking,
 }
 
@@ -48,7 +51,7 @@ pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[u
     for &index in chosen {
         let part = target(&plan.parts, &contents.volumes[index], contents.ids().get(index), contents.ids())
             .map_err(|why| No(format!("{name}: {why}: restore the backup under another name")))?;
-        let volume = &part.saved.copies[0];
+        let volume = part.saved.source_volume();
         // The domain's file may be an old one of this host.
         if let Some(other) = other_user(&mut cluster, name, &volume.to_string(), &part.id)? {
             bail!(No(format!("{name}: the domain {other} has {volume} too, and the restore would overwrite it")));
@@ -57,30 +60,32 @@ pub fn restore(work: &Work<'_>, source: &mut Source<'_>, name: &str, chosen: &[u
         targets.push(Target { index, part, lacking: Lacking::default() });
     }
 
-    let names: Vec<_> = targets.iter().map(|target| target.part.saved.copies[0].to_string()).collect();
+    let names: Vec<_> = targets.iter().map(|target| target.part.saved.source_volume().to_string()).collect();
     let action = format!("{} replaces the data on", contents.summary());
     Loss { domain: name, action: &action, items: &names }.confirm_intended(context)?;
     for Target { index, part, lacking } in &mut targets {
-        *lacking = Lacking::find(work, part, (contents.volumes[*index].bytes, source.hashes(*index)))?;
+        *lacking = Lacking::find(work, part, contents.volumes[*index].bytes, source.hashes(*index))?;
         source.check(*index, &lacking.wanted)?;
     }
 
     // A half becomes its mirror's only current copy. The guest resyncs the other halves when it runs again.
     for target in targets.iter().filter(|target| target.part.half.is_some()) {
-        let half = Use::alone(target.part.saved.copies[0].clone());
+        let half = Use::alone(target.part.saved.source_volume().clone());
         context.vg_tool.accept_stale(&half, &format!("restored: {}", contents.summary()), None)?;
     }
     context.vg_tool.change("lvchange", &["--addtag", UNFINISHED], &names)?;
     source.rewind()?;
     for Target { index, part, mut lacking } in targets {
-        lacking.spread(work, part, (contents.volumes[index].bytes, source.hashes(index)))?;
+        lacking.rewrite_for_unseen_legs(work, part, contents.volumes[index].bytes, source.hashes(index))?;
         source.write(index, &lacking.wanted, &part.saved.copies[..1], |_| true)?;
     }
     context.vg_tool.change("lvchange", &["--deltag", UNFINISHED], &names)?;
 
     // With --only, the user knows that the other disks stay.
     if chosen.len() == contents.volumes.len() {
-        for volume in plan.parts.iter().map(|part| part.saved.copies[0].to_string()).filter(|it| !names.contains(it)) {
+        for volume in
+            plan.parts.iter().map(|part| part.saved.source_volume().to_string()).filter(|it| !names.contains(it))
+        {
             log(format_args!("{name}: {volume} is not in the backup, and keeps its present data"));
         }
     }
@@ -94,7 +99,7 @@ fn check_stopped(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
         bail!(No(format!("{name}: is saved: resume it with xen-domctl restore, and shut it down first")));
     }
     cluster.refuse_protected(name, "being overwritten")?;
-    let is_kept = cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.state == Wanted::Up);
+    let is_kept = cluster.enrolment(name)?.is_some_and(|enrolled| enrolled.value.state == Wanted::Up);
     if is_kept || cluster.holder(name)?.is_some() {
         bail!(No(format!("{name}: is not stopped: shut it down first")));
     }
@@ -115,7 +120,7 @@ fn target<'a>(parts: &'a [Part], saved: &Saved, id: Option<&String>, ids: &[Stri
             Err(format!("the backup and the cluster disagree about whether the guest mirrors {names}"))
         }
         Some(part) if part.saved.bytes < saved.bytes => {
-            Err(format!("{} has shrunk since the backup", part.saved.copies[0]))
+            Err(format!("{} has shrunk since the backup", part.saved.source_volume()))
         }
         Some(part) => Ok(part),
     }
@@ -135,8 +140,9 @@ fn the_data_goes_to_the_half_that_is_in_sync_now_or_nowhere() {
         ..Part::default()
     };
     let parts = [part("vg/m1 vg/m0"), part("vg/a"), part("vg/b")];
-    let chosen =
-        |bytes, names| target(&parts, &saved(bytes, names), None, &[]).map(|part| part.saved.copies[0].to_string());
+    let chosen = |bytes, names| {
+        target(&parts, &saved(bytes, names), None, &[]).map(|part| part.saved.source_volume().to_string())
+    };
     assert_eq!([chosen(90, "vg/m0 vg/m1").unwrap(), chosen(100, "vg/a").unwrap()], ["vg/m1", "vg/a"]);
     // The backup has read the other half, when both had other names. Its second volume had the name of a half of today.
     let ids = ["id of vg/m0".to_owned(), "id of a removed volume".to_owned()];

@@ -1,7 +1,7 @@
-//! Finds the pieces of a backup that a volume lacks, for a restore in place.
+//! Finds the pieces (1 MiB each) in which a volume differs from a backup, so that a restore in place writes only those.
 //!
-//! A mirror answers from one leg. The other one may differ there, after a discard or through damage, and would show that
-//! after the next failover. So a piece is left alone only if each leg has it.
+//! A mirror answers a read from one leg. The other leg may differ there, after a discard or through damage, and the
+//! guest would see that after the next failover. So a piece is left alone only if each leg has it.
 
 use anyhow::Context as _;
 use backup_store::pieces::{Hash, hash};
@@ -14,6 +14,7 @@ use crate::backup::legs::WholeMirror;
 use crate::backup::plan::Part;
 use crate::backup::work::{self, Work};
 
+/// The pieces of a backup that have to be written to a volume.
 #[derive(Default)]
 pub struct Lacking {
     pub wanted: Wanted,
@@ -21,50 +22,59 @@ pub struct Lacking {
     has_unseen_leg: bool,
 }
 
-/// The volume of the backup: its bytes, and its hashes if it has any.
-pub type Backed<'a> = (u64, Option<&'a [Hash]>);
-
 impl Lacking {
-    pub fn find(work: &Work<'_>, part: &Part, (bytes, hashes): Backed<'_>) -> anyhow::Result<Self> {
+    /// Compares the volume `part` with a volume of the backup, which has the size `bytes`. Without `hashes` the backup
+    /// is a stream, and all of it is wanted.
+    pub fn find(work: &Work<'_>, part: &Part, bytes: u64, hashes: Option<&[Hash]>) -> anyhow::Result<Self> {
         let Some(hashes) = hashes else { return Ok(Self::default()) };
-        let name = &part.saved.copies[0];
+        let name = part.saved.source_volume();
         let mirror = WholeMirror::of(work.context, &part.id);
-        let disk = work::open(name, false)?;
+        let disk = work::open_to_read(name)?;
         let mut wanted = Vec::new();
-        for (span, known) in spans(bytes).zip(hashes) {
+        for ((offset, length), known) in spans(bytes).zip(hashes) {
             work.check()?;
-            work::show_progress(name, span.0, bytes);
+            work::show_progress(name, offset, bytes);
             let has_it = match &mirror {
-                Some(mirror) => mirror.read(span).is_some_and(|legs| legs.iter().all(|leg| hash(leg) == *known)),
-                None => read_if_right(&disk, span, known).is_some(),
+                Some(mirror) => {
+                    mirror.read(offset, length).is_some_and(|legs| legs.iter().all(|leg| hash(leg) == *known))
+                }
+                None => read_if_right(&disk, offset, length, known).is_some(),
             };
             if !has_it {
-                wanted.push(number_at(span.0));
+                wanted.push(number_at(offset));
             }
         }
         log(format_args!("{name}: {} of {} MiB differ from the backup", wanted.len(), hashes.len()));
         Ok(Self { wanted: Some(wanted), has_unseen_leg: part.has_legs && mirror.is_none() })
     }
 
-    /// Writes the pieces that the volume has to it again, if only that can bring them to all its legs.
-    pub fn spread(&mut self, work: &Work<'_>, part: &Part, (bytes, hashes): Backed<'_>) -> anyhow::Result<()> {
+    /// If a leg could not be compared, reads each piece that is right already and writes it back, so that all legs get
+    /// it. A piece that turns out to be wrong is added to the wanted ones.
+    pub fn rewrite_for_unseen_legs(
+        &mut self,
+        work: &Work<'_>,
+        part: &Part,
+        bytes: u64,
+        hashes: Option<&[Hash]>,
+    ) -> anyhow::Result<()> {
         if !self.has_unseen_leg {
             return Ok(());
         }
-        let (Some(hashes), Some(wanted)) = (hashes, &mut self.wanted) else { return Ok(()) };
-        let name = &part.saved.copies[0];
+        let Some(hashes) = hashes else { return Ok(()) };
+        let Some(wanted) = &mut self.wanted else { return Ok(()) };
+        let name = part.saved.source_volume();
         let mut more = Vec::new();
         log(format_args!("{name}: the whole volume is written, because its copies cannot be compared"));
-        let disk = work::open(name, true)?;
-        for (span, known) in spans(bytes).zip(hashes) {
-            if wanted.binary_search(&number_at(span.0)).is_ok() {
+        let disk = work::open_to_write(name)?;
+        for ((offset, length), known) in spans(bytes).zip(hashes) {
+            if wanted.binary_search(&number_at(offset)).is_ok() {
                 continue;
             }
             work.check()?;
-            work::show_progress(name, span.0, bytes);
-            match read_if_right(&disk, span, known) {
-                Some(piece) => disk.write(span.0, &piece).with_context(|| format!("{name}: cannot be written"))?,
-                None => more.push(number_at(span.0)),
+            work::show_progress(name, offset, bytes);
+            match read_if_right(&disk, offset, length, known) {
+                Some(piece) => disk.write(offset, &piece).with_context(|| format!("{name}: cannot be written"))?,
+                None => more.push(number_at(offset)),
             }
         }
         wanted.extend(more);
@@ -73,7 +83,8 @@ impl Lacking {
     }
 }
 
-/// A bad sector is one more reason to write the piece.
-fn read_if_right(disk: &Disk, (offset, length): (u64, usize), known: &Hash) -> Option<Vec<u8>> {
+/// The piece, if it has the hash `known`. `None` also after a read error, because a bad sector is one more reason to
+/// write the piece.
+fn read_if_right(disk: &Disk, offset: u64, length: usize, known: &Hash) -> Option<Vec<u8>> {
     disk.read(offset, length as u64).ok().filter(|piece| hash(piece) == *known)
 }

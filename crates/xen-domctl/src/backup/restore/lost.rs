@@ -1,4 +1,5 @@
-//! What `domu-restore --salvage` could not get.
+//! Describes the parts of a damaged backup that `domu-restore --salvage` could not read. The lines tell the user which
+//! bytes of the restored volumes may be wrong.
 
 use std::collections::BTreeSet;
 
@@ -6,6 +7,7 @@ use backup_store::contents::Saved;
 use backup_store::offset_of;
 use backup_store::remains::Gap;
 
+/// The line for damage in the backup's own index.
 pub fn text_of(gap: Gap) -> &'static str {
     match gap {
         Gap::Hashes => "a part of its list of hashes: lost, which costs no data",
@@ -13,13 +15,13 @@ pub fn text_of(gap: Gap) -> &'static str {
     }
 }
 
+/// The damage in one volume of a backup.
 #[derive(Debug)]
 pub enum Lost {
+    /// The numbers of the pieces that are lost.
     Pieces(BTreeSet<usize>),
     /// A stream has one checksum for the volume, which is wrong or missing. It had the bytes up to `reached`.
-    Stream {
-        reached: u64,
-    },
+    Stream { reached: u64 },
 }
 
 impl Lost {
@@ -33,7 +35,7 @@ impl Lost {
                 numbers.chunk_by(|one, next| one + 1 == *next).map(|run| (range(run), "lost")).collect()
             }
         };
-        let name = &saved.copies[0];
+        let name = saved.source_volume();
         let ranges = ranges.into_iter().filter(|(range, _)| !range.is_empty());
         ranges.map(|(it, what)| format!("{name}: offset {}, length {}: {what}", it.start, it.end - it.start)).collect()
     }

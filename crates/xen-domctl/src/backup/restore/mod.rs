@@ -1,4 +1,5 @@
-//! The program domu-restore.
+//! The program domu-restore. This file finds and opens the backup, in a file or in restic, and then does what the
+//! options ask for: it lists backups, checks one, extracts a file from it, or restores it in place or as a new domain.
 
 mod candidates;
 mod extract;
@@ -66,10 +67,11 @@ fn from_file(work: &Work<'_>, args: &Restore, input: &Path) -> anyhow::Result<Ex
     act(work, args, source)
 }
 
-/// For `xen-domctl rollback`.
+/// For `xen-domctl rollback`: restores the domain in place, from the backup that a snapshot has put on `device`.
 pub fn roll_back(context: &Context, name: &str, device: &Path) -> anyhow::Result<()> {
     Work::run(context, |work| {
-        let mut source = Source::open(work, Place::File(device), &device.to_string_lossy(), false)?;
+        let salvages = false;
+        let mut source = Source::open(work, Place::File(device), &device.to_string_lossy(), salvages)?;
         let all: Vec<_> = (0..source.contents().volumes.len()).collect();
         let message = in_place::restore(work, &mut source, name, &all)?;
         log(format_args!("{message}"));
@@ -82,6 +84,7 @@ fn new_folder() -> anyhow::Result<PathBuf> {
     Ok(format!("/run/domu-restore.{}", random_id()?).into())
 }
 
+/// `wanted` is a domain's name, a guest's id, or NAME@ID.
 fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<Exit> {
     let context = work.context;
     let watch = || work.check();
@@ -135,7 +138,7 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
         // A guest's id has no record, but its name has.
         let record = if stored.guest() == Some(wanted) && is_its_own { &own_record } else { &record };
         let record = if is_ours { record } else { &Backup::default() };
-        candidates::refuse(args, stored, &catalog.objections(wanted, (stored, source.contents().time), record))?;
+        candidates::refuse(args, stored, &catalog.objections(wanted, stored, source.contents().time, record))?;
     }
     if catalog.is_suspect(stored) {
         log(format_args!("{label}: is suspect, and may lack writes: see domu-backup(8)"));
@@ -153,11 +156,12 @@ fn from_restic(work: &Work<'_>, args: &Restore, wanted: &str) -> anyhow::Result<
     Ok(exit)
 }
 
+/// Extracts from the open backup, restores it or checks it, and prints the result.
 fn act<'a>(work: &'a Work<'a>, args: &Restore, mut source: Source<'a>) -> anyhow::Result<Exit> {
     let volumes = &source.contents().volumes;
     let chosen: Vec<_> =
         (0..volumes.len()).filter(|at| args.only.iter().all(|it| volumes[*at].copies.contains(it))).collect();
-    let names = || volumes.iter().map(|saved| saved.copies[0].to_string()).collect::<Vec<_>>().join(" ");
+    let names = || volumes.iter().map(|saved| saved.source_volume().to_string()).collect::<Vec<_>>().join(" ");
     ensure!(
         !chosen.is_empty(),
         No(format!("{}: does not have the volume of --only; it has only {}", source.label, names()))
@@ -176,7 +180,7 @@ fn act<'a>(work: &'a Work<'a>, args: &Restore, mut source: Source<'a>) -> anyhow
         }
     };
     if let Some(name) = &args.name {
-        crate::history::typed(work.context, name);
+        crate::history::record_command(work.context, name);
     }
 
     let lost = source.lost.iter().flat_map(|(index, lost)| lost.lines(&source.contents().volumes[*index]));
@@ -192,6 +196,8 @@ fn act<'a>(work: &'a Work<'a>, args: &Restore, mut source: Source<'a>) -> anyhow
     Ok(if source.is_whole() { Exit::Ok } else { Exit::No })
 }
 
+/// `--list`: prints the backups of the domain `wanted`, whose guest has the id `guest`. An empty name means all
+/// domains.
 fn list(catalog: &Catalog, wanted: &str, guest: &str, json: bool) -> anyhow::Result<Exit> {
     #[derive(Serialize)]
     struct Line<'a> {

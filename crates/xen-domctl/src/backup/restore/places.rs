@@ -1,4 +1,5 @@
-//! Decides the names, the groups and the disks of restored volumes.
+//! Decides the name, the volume group and the disks of each volume that domu-restore creates for a new domain. The
+//! copies of a mirror go to different hosts where that is possible.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,24 +9,29 @@ use nines_cli::log;
 use nines_proto::records::Volume;
 
 use crate::making::hosts::{Host, Pv, groups, hosts};
-use crate::making::{New, is_fit_name};
+use crate::making::{New, is_valid_name};
 
+/// The choices of one restore. It remembers the volumes that it has placed, because none of them exists yet.
 #[derive(Default)]
 pub struct Places<'a> {
+    /// The domain's name in the backup.
     pub old_name: &'a str,
+    /// The name of the new domain.
     pub name: &'a str,
-    /// The options --vg and --disks.
+    /// The option `--vg`.
     pub group: Option<&'a str>,
+    /// The option `--disks`.
     pub named: &'a [String],
+    /// All disks that this host sees.
     pub disks: Vec<Pv>,
     /// The volumes that are placed already.
     pub volumes: BTreeSet<Volume>,
-    /// The bytes that they take in each group on each host.
+    /// The bytes that those volumes take, by group and host.
     pub taken: BTreeMap<(String, String), u64>,
 }
 
 impl Places<'_> {
-    /// One volume for each copy. A mirror gets as many hosts as there are.
+    /// Plans a new volume for each copy of `saved`. The copies get different hosts, as far as there are enough.
     pub fn place(&mut self, saved: &Saved) -> anyhow::Result<Vec<New>> {
         let mut all = Vec::new();
         let mut used = Vec::new();
@@ -77,6 +83,8 @@ impl Places<'_> {
         Ok(all)
     }
 
+    /// The group for the new volume: that of `--vg`, the only one of `--disks`, the only clustered one, or else the
+    /// group that `copy` had.
     fn group_for(&self, copy: &Volume) -> anyhow::Result<String> {
         let clustered = groups(&self.disks, Pv::is_clustered);
         let named = groups(&self.disks, |it| self.named.contains(&it.pv_name));
@@ -91,14 +99,15 @@ impl Places<'_> {
         })
     }
 
-    /// The usual new name may be invalid for a volume, or taken, because two groups had volumes of the same name.
+    /// The name for the new copy of `old` in `group`. The usual new name may be invalid for a volume, or taken, because
+    /// two groups had volumes of the same name.
     fn rename(&mut self, old: &Volume, group: &str) -> Volume {
         let name = self.name;
         let usual = match old.lv.strip_prefix(self.old_name) {
             Some(end) => format!("{name}{end}"),
             None => format!("{name}_{}", old.lv),
         };
-        let is_fit = |it: &Volume| is_fit_name(it) && !self.volumes.contains(it);
+        let is_fit = |it: &Volume| is_valid_name(it) && !self.volumes.contains(it);
         let mut choices =
             [usual.clone(), format!("{usual}_{}", old.vg)].map(|lv| Volume { vg: group.into(), lv }).into_iter();
         let numbered = format!("domu{:08x}_{}", crc32fast::hash(name.as_bytes()), self.volumes.len());

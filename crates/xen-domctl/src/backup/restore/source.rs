@@ -1,4 +1,5 @@
-//! A backup that is being read: from a file, a pipe or restic, in either format.
+//! Reads a backup for domu-restore, from a file, a pipe or restic. It hides the difference between the two formats: a
+//! stream, which has whole volumes one after the other, and pieces in restic, which can be fetched one by one.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -27,9 +28,10 @@ use crate::backup::work::{self, Work};
 
 const SALVAGE_HINT: &str = "domu-restore --salvage goes on after damage, and lists what is lost";
 
-/// The rising numbers of the pieces to read. `None`: the backup is a stream, which is read whole.
+/// The numbers of the pieces to read, in ascending order. `None`: the backup is a stream, which is read whole.
 pub type Wanted = Option<Vec<usize>>;
 
+/// Where the backup is stored.
 #[derive(Clone, Copy)]
 pub enum Place<'a> {
     /// `-` is standard input.
@@ -37,25 +39,31 @@ pub enum Place<'a> {
     Restic(&'a Restic<'a>, &'a Stored),
 }
 
+/// How the backup's volumes are read.
 enum Data<'a> {
     /// With the index of the volume that comes next.
     Stream(Box<dyn Read + 'a>, usize),
     Pieces(&'a Restic<'a>, &'a Stored),
 }
 
+/// An open backup.
 pub struct Source<'a> {
     work: &'a Work<'a>,
     pub place: Place<'a>,
     /// Its name in messages.
     pub label: String,
+    /// The table of contents, and the hashes of the pieces.
     index: Index,
     /// Where the first volume of a stream begins.
     pub start: u64,
     data: Data<'a>,
-    /// Damage is no error, and is noted in `lost` by the index of its volume.
+    /// `--salvage`: damage is no error, and is noted in `lost` instead.
     salvages: bool,
+    /// The damage that was found, by the index of its volume.
     pub lost: BTreeMap<usize, Lost>,
+    /// The part of the backup's own index that is lost, if any.
     pub gap: Option<Gap>,
+    /// `restic mount` has worked at least once.
     has_mounted: Cell<bool>,
 }
 
@@ -113,6 +121,7 @@ impl<'a> Source<'a> {
         self.hashes(volume).map(|hashes| (0..hashes.len()).collect())
     }
 
+    /// Lets the volumes be read again from the first one.
     pub fn rewind(&mut self) -> anyhow::Result<()> {
         if matches!(self.data, Data::Stream(..)) {
             let again = Self::open(self.work, self.place, &self.label, self.salvages)?;
@@ -122,6 +131,7 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
+    /// Reads the `wanted` pieces of a volume, only to verify them.
     pub fn check(&mut self, volume: usize, wanted: &Wanted) -> anyhow::Result<()> {
         self.read(volume, wanted, &mut |_, _| Ok(()))
     }
@@ -134,6 +144,7 @@ impl<'a> Source<'a> {
         self.write(volume, &wanted, targets, |piece| !zeros.starts_with(piece))
     }
 
+    /// Writes the `wanted` pieces of a volume to each of `targets`, except those that `is_needed` rejects.
     pub fn write(
         &mut self,
         volume: usize,
@@ -142,7 +153,7 @@ impl<'a> Source<'a> {
         is_needed: impl Fn(&[u8]) -> bool,
     ) -> anyhow::Result<()> {
         log(format_args!("{}: {} MiB", targets[0], self.contents().volumes[volume].bytes >> 20));
-        let disks = targets.iter().map(|target| work::open(target, true)).collect::<anyhow::Result<Vec<_>>>()?;
+        let disks = targets.iter().map(work::open_to_write).collect::<anyhow::Result<Vec<_>>>()?;
         self.read(volume, wanted, &mut |offset, piece| {
             if is_needed(piece) {
                 for (disk, target) in disks.iter().zip(targets) {
@@ -157,7 +168,7 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// Volumes must be read in their order.
+    /// Passes the `wanted` pieces of a volume to `take`. Volumes must be read in their order.
     fn read(&mut self, volume: usize, wanted: &Wanted, take: Take<'_>) -> anyhow::Result<()> {
         let mut has_taker_failed = false;
         let take: Take<'_> = &mut |offset, piece| {
@@ -187,7 +198,7 @@ impl<'a> Source<'a> {
             let mut reached = 0;
             let mut has_taker_failed = false;
             let read = stream::read_volume(input, saved, &mut |offset, piece| {
-                work::show_progress(&saved.copies[0], offset, saved.bytes);
+                work::show_progress(saved.source_volume(), offset, saved.bytes);
                 reached = offset + piece.len() as u64;
                 self.work.check()?;
                 let taken = if at == volume { take(offset, piece) } else { Ok(()) };
@@ -228,7 +239,11 @@ impl<'a> Source<'a> {
             if numbers.binary_search(&number_at(offset)).is_err() {
                 return Ok(());
             }
-            work::show_progress(&index.contents.volumes[volume].copies[0], offset_of(done), offset_of(numbers.len()));
+            work::show_progress(
+                index.contents.volumes[volume].source_volume(),
+                offset_of(done),
+                offset_of(numbers.len()),
+            );
             done += 1;
             take(offset, piece)
         };

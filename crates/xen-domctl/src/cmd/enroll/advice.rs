@@ -1,4 +1,6 @@
-//! Tells the person who enrolls a domain whether the guest resyncs its mirrors by itself, as far as the host can see.
+//! Prints advice after `xen-domctl enroll`: what happens to the guest when one of its disks is lost and comes back. For
+//! a guest that mirrors its disks with md, it reads the superblocks, and prints the commands that the guest needs in
+//! order to resync by itself.
 
 use std::io::{self, Write};
 
@@ -9,13 +11,16 @@ use xen_host::notes::noted_at;
 
 use crate::cluster::Cluster;
 use crate::guest_md::inactive;
-use crate::volume::Surveyed;
+use crate::volume::VolumeDisk;
 
+/// How to give an array a write-intent bitmap.
 const BITMAP: &str = "  In the guest, for each such array:
     mdadm --grow --bitmap=internal /dev/md0";
+/// How to switch write-behind off.
 const WRITE_BEHIND: &str = "  In the guest:
     mdadm --grow --bitmap=none /dev/md0
     mdadm --grow --bitmap=internal /dev/md0";
+/// How to make the guest take a returned disk back into its mirror.
 const RE_ADD: &str = r#"  In the guest:
     echo 'POLICY action=re-add' >>/etc/mdadm/mdadm.conf
     update-initramfs -u
@@ -27,16 +32,21 @@ const RE_ADD: &str = r#"  In the guest:
 
 /// Prints what happens when a disk of the domain is lost and returns. The domain may run on any host, or nowhere.
 /// `gets_copies`: its keeper mirrors the plain volumes.
-pub fn advise(cluster: &mut Cluster, domain: &Domain, surveyed: &[Surveyed], gets_copies: bool) -> anyhow::Result<()> {
-    let (by_host, surveyed): (Vec<_>, Vec<_>) = surveyed.iter().partition(|disk| disk.on.mirrored);
-    for Surveyed { on, .. } in by_host {
-        writeln!(nines_cli::stdout(), "{}: {} is mirrored by its host, and heals by itself", domain.name, on.volume)?;
+pub fn advise(
+    cluster: &mut Cluster,
+    domain: &Domain,
+    volume_disks: &[VolumeDisk],
+    gets_copies: bool,
+) -> anyhow::Result<()> {
+    let (by_host, volume_disks): (Vec<_>, Vec<_>) = volume_disks.iter().partition(|disk| disk.lv.mirrored);
+    for VolumeDisk { lv, .. } in by_host {
+        writeln!(nines_cli::stdout(), "{}: {} is mirrored by its host, and heals by itself", domain.name, lv.volume)?;
     }
-    if surveyed.is_empty() {
+    if volume_disks.is_empty() {
         return Ok(());
     }
     let entry = Entry::get(&mut cluster.client, &domain.name).map_err(anyhow::Error::msg)?;
-    let volumes = inactive::volumes(domain, &surveyed)?;
+    let volumes = inactive::volumes(domain, &volume_disks)?;
     let record = entry.map(|entry| entry.record).unwrap_or_default();
     Ok(write(&mut nines_cli::stdout(), &domain.name, &record, &volumes, gets_copies)?)
 }
@@ -48,7 +58,7 @@ fn write(out: &mut impl Write, domain: &str, record: &Record, volumes: &[Volume]
     };
     let mut singles = Vec::new();
     let mut mirrored = Vec::new();
-    let mut partly = Vec::new();
+    let mut partly_mirrored = Vec::new();
     let mut no_bitmap = Vec::new();
     for volume in volumes {
         let name = volume.name.as_str();
@@ -57,7 +67,7 @@ fn write(out: &mut impl Write, domain: &str, record: &Record, volumes: &[Volume]
             State::Member(member) if has_partner(volume) => {
                 mirrored.push(name);
                 if member.unmirrored > 0 {
-                    partly.push(name);
+                    partly_mirrored.push(name);
                 }
                 if member.parts().any(|part| !part.has_bitmap) {
                     no_bitmap.push(name);
@@ -85,8 +95,8 @@ fn write(out: &mut impl Write, domain: &str, record: &Record, volumes: &[Volume]
         writeln!(out, "  Shut it down and create it again, so that its copies are recorded.")?;
         writeln!(out, "  Until then it does not start while one of its disks is away.")?;
     }
-    if !partly.is_empty() {
-        writeln!(out, "{domain}: some partitions of {} are in no mirror", partly.join(", "))?;
+    if !partly_mirrored.is_empty() {
+        writeln!(out, "{domain}: some partitions of {} are in no mirror", partly_mirrored.join(", "))?;
         writeln!(out, "  They give errors while their disk is away: keep no data and no swap there.")?;
     }
     let lags = |volume: &&Volume| matches!(&volume.state, State::Member(member) if member.lags());
@@ -97,6 +107,7 @@ fn write(out: &mut impl Write, domain: &str, record: &Record, volumes: &[Volume]
         writeln!(out, "{domain}: needs a bitmap on {} to take a disk back\n{BITMAP}", no_bitmap.join(", "))?;
     }
 
+    // Whether the guest has taken back the copy that has returned most recently.
     let latest = record.copies.iter().filter_map(|copy| Some((copy.since, copy.taken_back?))).max();
     match latest {
         Some((_, true)) => writeln!(out, "{domain}: heals by itself: it has taken a returned disk back"),

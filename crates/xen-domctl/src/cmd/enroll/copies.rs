@@ -1,4 +1,5 @@
-//! Whether a new enrolment gets two copies of its volumes without `--copies`, and when that option is refused.
+//! Decides whether `xen-domctl enroll` has a new domain's volumes mirrored by default: it does if another host has room
+//! for a second copy. Also refuses `--copies` for volumes that cannot be mirrored.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ use xen_plan::Situation;
 use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::guest_md::inactive;
-use crate::volume::Surveyed;
+use crate::volume::VolumeDisk;
 use crate::volume::disks::Disks;
 
 /// A row of `lvs`.
@@ -32,15 +33,16 @@ struct Single<'a> {
     homes: Vec<&'a str>,
 }
 
-/// Whether the keeper is to mirror the domain's plain volumes.
+/// Whether the keeper is to mirror the domain's plain volumes, which are those that are not a raid1 yet.
 pub fn are_wanted(
     context: &Context,
     cluster: &mut Cluster,
     situation: &Situation,
-    (domain, surveyed): (&Domain, &[Surveyed]),
+    domain: &Domain,
+    volume_disks: &[VolumeDisk],
 ) -> anyhow::Result<bool> {
-    let plain: Vec<_> = surveyed.iter().filter(|disk| !disk.on.mirrored).collect();
-    if plain.is_empty() || shared(domain, surveyed).is_some() {
+    let plain: Vec<_> = volume_disks.iter().filter(|disk| !disk.lv.mirrored).collect();
+    if plain.is_empty() || shared(domain, volume_disks).is_some() {
         return Ok(false);
     }
     // So the keeper mirrors the volumes when a second host comes.
@@ -100,20 +102,20 @@ fn all_fit<'a>(mut singles: Vec<Single<'a>>, mut free: BTreeMap<(&'a str, &'a st
 }
 
 /// A plain volume that other domains may use too.
-fn shared<'a>(domain: &Domain, surveyed: &'a [Surveyed]) -> Option<&'a Surveyed> {
-    surveyed.iter().find(|disk| domain.disks[disk.disk].access != Access::Write && !disk.on.mirrored)
+fn shared<'a>(domain: &Domain, volume_disks: &'a [VolumeDisk]) -> Option<&'a VolumeDisk> {
+    volume_disks.iter().find(|disk| domain.disks[disk.disk].access != Access::Write && !disk.lv.mirrored)
 }
 
 /// Refuses `--copies` for a domain that shares a volume. A volume that its host mirrors is active on one host only.
-pub fn check(domain: &Domain, surveyed: &[Surveyed], enrolment: &Enrolment) -> Result<(), No> {
+pub fn check(domain: &Domain, volume_disks: &[VolumeDisk], enrolment: &Enrolment) -> Result<(), No> {
     if enrolment.copies.is_none_or(|copies| copies <= 1) {
         return Ok(());
     }
-    match shared(domain, surveyed) {
+    match shared(domain, volume_disks) {
         None => Ok(()),
-        Some(Surveyed { on, .. }) => Err(No(format!(
+        Some(VolumeDisk { lv, .. }) => Err(No(format!(
             "{}: --copies would mirror {}, which other hosts may use too; use vg-tool lvconvert -m for the other volumes",
-            domain.name, on.volume
+            domain.name, lv.volume
         ))),
     }
 }

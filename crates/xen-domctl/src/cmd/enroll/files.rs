@@ -1,4 +1,5 @@
-//! The files on the command line of `enroll`. All are read before the first is enrolled, to find those of the same domain.
+//! Reads the domain files on the command line of `xen-domctl enroll`. All are read before the first is enrolled, so
+//! that two different files for the same domain are noticed.
 
 use std::path::{Path, PathBuf};
 
@@ -20,6 +21,7 @@ pub struct DomainFile {
 }
 
 impl DomainFile {
+    /// Reads the file that `typed` names. If there is none, takes the enrolled file of that name.
     pub fn read(context: &Context, typed: &Path) -> anyhow::Result<Self> {
         let (path, bytes) = match look_up(typed) {
             Ok(path) => {
@@ -35,7 +37,7 @@ impl DomainFile {
 
     /// Refuses this file if another one has the same name and other contents. Only a person knows which of them is the
     /// old one. Equal files are harmless, such as a file and its link in /etc/xen/auto.
-    pub fn refuse_namesake<'a>(&self, all: impl IntoIterator<Item = &'a Self>) -> anyhow::Result<()> {
+    pub fn refuse_duplicate_name<'a>(&self, all: impl IntoIterator<Item = &'a Self>) -> anyhow::Result<()> {
         let name = &self.domain.name;
         match all.into_iter().find(|other| other.domain.name == *name && other.text != self.text) {
             None => Ok(()),

@@ -1,5 +1,5 @@
-//! Refuses a new guest that would take the room which failovers and rebuilds need: in the keys, on a host, or in a group's
-//! metadata.
+//! Refuses to enroll a new guest when the cluster is nearly full, because failovers and rebuilds need some room too.
+//! Three things can be full: the cluster's key store, a host, and the metadata area of a volume group.
 
 use nines_cli::{No, clean};
 use nines_proto::ctl::Client;
@@ -8,11 +8,15 @@ use nines_proto::records::groups::METADATA_FULL;
 use nines_proto::records::room::{NO_NEW_GUESTS, needed};
 use xen_plan::Situation;
 
-use crate::volume::Surveyed;
+use crate::volume::VolumeDisk;
 
-pub fn check(client: &mut Client, situation: &Situation, name: &str, disks: &[Surveyed]) -> anyhow::Result<()> {
+/// Fails if one of the three is too full for the new domain `name`, which has these `disks`.
+pub fn check(client: &mut Client, situation: &Situation, name: &str, disks: &[VolumeDisk]) -> anyhow::Result<()> {
     let fill = client.status()?.fill;
-    if let Some(percent) = needed(client, fill)?.filter(|percent| *percent >= NO_NEW_GUESTS) {
+    let percent_needed = needed(client, fill)?;
+    if let Some(percent) = percent_needed
+        && percent >= NO_NEW_GUESTS
+    {
         let why = format!("{percent} % of the cluster's key store is needed, and a failover must find room there");
         return Err(No(format!("{name}: is not enrolled: {why}; remove a guest or a volume first")).into());
     }
@@ -24,9 +28,10 @@ pub fn check(client: &mut Client, situation: &Situation, name: &str, disks: &[Su
             return Err(No(format!("{name}: is not enrolled: {}", clean(&why))).into());
         }
     }
-    let mut groups = situation.groups.values().filter(|group| disks.iter().any(|it| it.on.volume.vg == group.name));
+    let mut groups = situation.groups.values().filter(|group| disks.iter().any(|it| it.lv.volume.vg == group.name));
     if let Some(group) = groups.find(|group| group.metadata >= METADATA_FULL) {
-        let (group, percent) = (clean(&group.name), group.metadata);
+        let percent = group.metadata;
+        let group = clean(&group.name);
         let why =
             format!("the metadata of {group} takes {percent} % of its smallest area, and rebuilds need room there");
         return Err(

@@ -1,4 +1,5 @@
-//! What a domain loses when a file replaces its enrolment, or when it is unenrolled.
+//! Finds the disks and settings that a domain would lose when a new file replaces its enrolled one, or when it is
+//! unenrolled. The user is asked before that happens.
 
 use std::path::Path;
 
@@ -26,7 +27,8 @@ pub fn dropped_volumes(context: &Context, former: &Enrolment, new: &Enrolment) -
 pub fn confirm_replacement(
     context: &Context,
     former: &Enrolment,
-    (path, domain): (&Path, &Domain),
+    path: &Path,
+    domain: &Domain,
     volumes: Vec<String>,
 ) -> anyhow::Result<()> {
     let name = &domain.name;
@@ -44,9 +46,13 @@ pub fn confirm_replacement(
     let mut advice = String::new();
     if former.edited {
         // Nobody knows which of the differences are due to `set`, and which to an edit of the file.
-        let changes = enrolled.map(|enrolled| differences(&enrolled, domain, &[]));
-        let told = changes.map(|all| all.iter().map(undone).collect::<Vec<_>>().join(", "));
-        let told = told.unwrap_or_else(|| "all".into());
+        let told = match enrolled {
+            Some(enrolled) => {
+                let changes: Vec<_> = differences(&enrolled, domain, &[]).iter().map(undone).collect();
+                changes.join(", ")
+            }
+            None => "all".into(),
+        };
         if !told.is_empty() {
             items.push(format!("settings that xen-domctl set may have made: {told}"));
         }
@@ -72,6 +78,7 @@ fn displaced_disks(enrolled: &Domain, new: &Domain) -> Vec<String> {
     displaced
 }
 
+/// Describes how the new file changes a setting. The field `running` has the new file's value here.
 fn undone(Difference { key, enrolled, running }: &Difference) -> String {
     let [before, after] = [enrolled, running].map(|value| value.as_deref().unwrap_or("none"));
     format!("{key} {before} becomes {after}")

@@ -1,4 +1,5 @@
-//! The disks of an enrolled domain whose volumes are gone. They must not prevent the `set` that mends the domain.
+//! Lets `xen-domctl set` work on an enrolled domain although one of its volumes no longer exists. The usual checks
+//! would refuse that domain, and with it the very command that takes the lost disk out.
 
 use std::path::Path;
 
@@ -7,13 +8,14 @@ use xen_host::notes;
 
 use crate::cluster::registry::AOE;
 use crate::context::Context;
+use crate::volume::DiskLookup;
 use crate::volume::paths::may_be_volume;
 
 /// Takes those disks out of `domain` that the enrolled text has too, and whose volumes are gone. Returns their volumes.
 pub fn leave_out(context: &Context, domain: &mut Domain, enrolled: &str) -> anyhow::Result<Vec<String>> {
     let mut kept = notes::parse(enrolled.as_bytes(), Path::new(&domain.name), Path::exists)?;
     kept.disks.retain(|disk| domain.disks.contains(disk));
-    let (found, removed, _) = context.vg_tool.look_up(&kept)?;
+    let DiskLookup { found, removed, .. } = context.vg_tool.look_up(&kept)?;
     for (index, disk) in kept.disks.iter().enumerate() {
         // `removed` lacks the last volume of a group, because the list of volumes then has no word of that group.
         let is_volume = disk.path().is_some_and(|path| may_be_volume(path) && !path.starts_with(AOE));

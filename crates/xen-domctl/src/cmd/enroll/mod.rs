@@ -34,7 +34,7 @@ use crate::enrolled::protect::keep_disk;
 use crate::enrolled::room::check_place;
 use crate::enrolled::rules::{Rules, typed};
 use crate::question::Loss;
-use crate::volume::{Removed, Surveyed};
+use crate::volume::{Removed, VolumeDisk};
 use files::DomainFile;
 
 /// How long the other hosts may take to check whether they have what the domain needs, such as files and bridges.
@@ -51,56 +51,57 @@ pub enum Source<'a> {
     Set { from: &'a str },
 }
 
-/// A file that is refused does not keep the others from being enrolled.
+/// Enrolls the domain of each file. A file that is refused does not keep the others from being enrolled.
 pub fn enroll_all(context: &Context, files: &[PathBuf], rules: &Rules) -> anyhow::Result<Exit> {
     if let [file] = files {
         return enroll(context, &DomainFile::read(context, file)?, rules);
     }
     let read: Vec<_> = files.iter().map(|file| DomainFile::read(context, file)).collect();
-    let mut left = Vec::new();
+    let mut not_enrolled = Vec::new();
     let mut has_failed = false;
     for (typed, file) in files.iter().zip(&read) {
         if context.is_interrupted() {
-            left.push(typed.display().to_string());
+            not_enrolled.push(typed.display().to_string());
             continue;
         }
         let enrolled;
         let error = match file {
             Err(error) => error,
             Ok(file) => {
-                enrolled = file.refuse_namesake(read.iter().flatten()).and_then(|()| enroll(context, file, rules));
+                enrolled =
+                    file.refuse_duplicate_name(read.iter().flatten()).and_then(|()| enroll(context, file, rules));
                 let Err(error) = &enrolled else { continue };
                 error
             }
         };
         nines_cli::report(error);
         has_failed |= !error.is::<No>();
-        left.push(typed.display().to_string());
+        not_enrolled.push(typed.display().to_string());
     }
-    if left.is_empty() {
+    if not_enrolled.is_empty() {
         return Ok(Exit::Ok);
     }
-    log(format_args!("{} of {} files are not enrolled: {}", left.len(), files.len(), left.join(" ")));
+    log(format_args!("{} of {} files are not enrolled: {}", not_enrolled.len(), files.len(), not_enrolled.join(" ")));
     Ok(if has_failed || context.is_interrupted() { Exit::Error } else { Exit::No })
 }
 
 fn enroll(context: &Context, DomainFile { path, text, domain }: &DomainFile, rules: &Rules) -> anyhow::Result<Exit> {
     let has_changed = enroll_text(context, path, text, rules, Source::File)?;
     if has_changed {
-        crate::history::typed(context, &domain.name);
+        crate::history::record_command(context, &domain.name);
     }
 
     // The domain is enrolled now. The checks below only print advice, so their errors are not fatal.
     let name = &domain.name;
     let mut cluster = context.cluster()?;
     warn_if_unprotected(&mut cluster, name);
-    let gets_copies = cluster.enrolment(name, true).is_ok_and(|it| it.is_some_and(|it| it.value.copies > Some(1)));
+    let gets_copies = cluster.last_seen_enrolment(name).is_ok_and(|it| it.is_some_and(|it| it.value.copies > Some(1)));
     // The warning above has said that a single host has no mirrors.
     if gets_copies && cluster.situation().is_ok_and(|situation| situation.is_alone()) {
         return Ok(Exit::Ok);
     }
-    let advice =
-        survey(context, domain).and_then(|(surveyed, _)| advice::advise(&mut cluster, domain, &surveyed, gets_copies));
+    let advice = survey(context, domain)
+        .and_then(|(volume_disks, _)| advice::advise(&mut cluster, domain, &volume_disks, gets_copies));
     if let Err(error) = advice {
         log(format_args!("{name}: is enrolled, but its mirrors cannot be checked: {error:#}"));
     }
@@ -132,20 +133,20 @@ pub fn enroll_text(
     let name = &domain.name;
     check_endings(&domain)?;
     crate::nics::prepare(name, &domain.vifs())?;
-    let (surveyed, removed) = survey(context, &domain)?;
-    check_disks(&domain, &surveyed, &removed)?;
+    let (volume_disks, removed) = survey(context, &domain)?;
+    check_disks(&domain, &volume_disks, &removed)?;
 
     let mut cluster = context.cluster()?;
     cluster.catch_up()?;
     let situation = cluster.situation()?;
     rules.check(name, &situation)?;
-    rivals::refuse(context, &mut cluster, &situation, &domain, &surveyed)?;
+    rivals::refuse(context, &mut cluster, &situation, &domain, &volume_disks)?;
     check_lock(context, &situation, &domain)?;
 
     let former = situation.domains.get(name);
     let gets_copies = former.is_none()
         && !rules.names_copies()
-        && copies::are_wanted(context, &mut cluster, &situation, (&domain, &surveyed))?;
+        && copies::are_wanted(context, &mut cluster, &situation, &domain, &volume_disks)?;
     let rules = &if gets_copies { rules.with_two_copies() } else { rules.clone() };
     if rules.applied_to(former.map(|former| &former.value)).has_disk_limit()
         && let Some(disk) = domain.disks.iter().find(|disk| disk.avoids_blkback)
@@ -156,7 +157,7 @@ pub fn enroll_text(
         );
     }
     if former.is_none() {
-        limits::check(&mut cluster.client, &situation, name, &surveyed)?;
+        limits::check(&mut cluster.client, &situation, name, &volume_disks)?;
     }
     if former.is_none_or(|former| former.value.file != text) {
         trial::check(context, &domain)?;
@@ -164,6 +165,7 @@ pub fn enroll_text(
 
     let is_set = matches!(source, Source::Set { .. });
     // `set` may be typed on a host that could not run the domain. What no host has any more must not block the mending.
+    // `kept` has the needs of the former enrolment that stay, such as files and bridges.
     let mut kept = match former {
         Some(former) if is_set => former.value.needs.clone(),
         _ => Vec::new(),
@@ -176,7 +178,7 @@ pub fn enroll_text(
         memory: domain.number("memory").unwrap_or(32),
         vcpus: domain.number("vcpus").unwrap_or(1),
         needs: needs::keeping(&domain, &kept),
-        volumes: surveyed.iter().map(|disk| disk.on.volume.to_string()).chain(lost).collect(),
+        volumes: volume_disks.iter().map(|disk| disk.lv.volume.to_string()).chain(lost).collect(),
         devices: needs::devices(&domain).next().is_some(),
         ..rules.applied_to(former.map(|former| &former.value))
     };
@@ -190,11 +192,12 @@ pub fn enroll_text(
         enrolment.state = Wanted::Up;
         enrolment.why = Reason::None;
     }
-    copies::check(&domain, &surveyed, &enrolment)?;
+    copies::check(&domain, &volume_disks, &enrolment)?;
     if enrolment.standby {
-        crate::enrolled::twin::check(&domain, &surveyed).map_err(|No(why)| No(format!("{name}: {why}")))?;
+        crate::enrolled::twin::check(&domain, &volume_disks).map_err(|No(why)| No(format!("{name}: {why}")))?;
     }
 
+    // The other hosts are also asked about needs that this host cannot confirm.
     let mut unsure = may_be_elsewhere(&situation, &domain);
     let asked = Enrolment { needs: needs::keeping(&domain, &[&kept[..], &unsure].concat()), ..enrolment.clone() };
     if !enrolment.best_effort {
@@ -211,7 +214,7 @@ pub fn enroll_text(
         return Ok(false);
     }
     if let Some(former) = replaced {
-        losses::confirm_replacement(context, former, (path, &domain), dropped)?;
+        losses::confirm_replacement(context, former, path, &domain, dropped)?;
     }
 
     let (answers, revision) = ask_others(&mut cluster, &situation, name, &asked, &enrolment.needs)?;
@@ -240,20 +243,20 @@ pub fn enroll_text(
 fn check_source(name: &str, former: Option<&Enrolment>, text: &str, source: Source<'_>) -> Result<bool, No> {
     match (source, former) {
         (Source::Set { from }, Some(former)) if former.file == from => Ok(former.edited || text != from),
-        (Source::Set { .. }, _) => Err(overtaken(name)),
+        (Source::Set { .. }, _) => Err(changed_meanwhile(name)),
         (Source::File, former) => Ok(former.is_some_and(|former| former.edited && former.file == text)),
     }
 }
 
 /// The domain's volumes. One half of the guest's mirror may be missing while a disk is replaced.
-fn survey(context: &Context, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>)> {
-    let error = match context.vg_tool.survey_degraded(domain, &[]) {
-        Ok(surveyed) => return Ok(surveyed),
+fn survey(context: &Context, domain: &Domain) -> anyhow::Result<(Vec<VolumeDisk>, Vec<Removed>)> {
+    let error = match context.vg_tool.volume_disks_degraded(domain, &[]) {
+        Ok(volume_disks) => return Ok(volume_disks),
         Err(error) => error,
     };
     let Ok(mut cluster) = context.cluster() else { return Err(error) };
     let Ok(Some(entry)) = Entry::get(&mut cluster.client, &domain.name) else { return Err(error) };
-    context.vg_tool.survey_degraded(domain, &entry.record.copies)
+    context.vg_tool.volume_disks_degraded(domain, &entry.record.copies)
 }
 
 /// Warns of host devices that the domain uses. This is no error, because other hosts may have the same devices.
@@ -267,14 +270,15 @@ fn warn_of_devices(domain: &Domain) {
     }
 }
 
+/// Replaces the enrolment by `now`, or deletes it. Fails unless its key still has `revision`.
 fn write(cluster: &mut Cluster, name: &str, now: Option<&Enrolment>, revision: u64) -> anyhow::Result<()> {
     if cluster.replace(keys::domain(name), now.map(serde_json::to_string).transpose()?, revision)? {
         return Ok(());
     }
-    Err(overtaken(name).into())
+    Err(changed_meanwhile(name).into())
 }
 
-fn overtaken(name: &str) -> No {
+fn changed_meanwhile(name: &str) -> No {
     No(format!("{name}: somebody else has just enrolled, unenrolled or stopped it: try again"))
 }
 
@@ -307,7 +311,7 @@ fn ask_others(
     loop {
         let now = cluster.situation()?;
         let unchanged = now.domains.get(name).filter(|enrolled| enrolled.value == draft);
-        let revision = unchanged.ok_or_else(|| overtaken(name))?.revision;
+        let revision = unchanged.ok_or_else(|| changed_meanwhile(name))?.revision;
         if now.is_checked() || !polling.again() {
             if let Err(error) = refuse_missing(&now, name, required) {
                 write(cluster, name, former.map(|former| &former.value), revision)?;
@@ -334,6 +338,7 @@ fn may_be_elsewhere(situation: &Situation, domain: &Domain) -> Vec<Need> {
     all.filter(|need| need.kind != "mtu" && may_ask(need) && !all_others_lack(situation, need)).collect()
 }
 
+/// Whether another member has checked the present needs, and has this one.
 fn another_has(situation: &Situation, need: &Need) -> bool {
     let others = situation.nodes.iter().filter(|(node, _)| **node != situation.node && situation.is_member(node));
     let mut reports = others.filter_map(|(_, node)| node.report.as_ref());
@@ -350,7 +355,7 @@ fn refuse_missing(situation: &Situation, name: &str, required: &[Need]) -> anyho
 pub fn unenroll(context: &Context, name: &str) -> anyhow::Result<Exit> {
     let mut cluster = context.cluster()?;
     loop {
-        let Some(enrolled) = cluster.enrolment(name, false)? else {
+        let Some(enrolled) = cluster.enrolment(name)? else {
             return Err(No(format!("{name}: is not enrolled")).into());
         };
         let items = losses::settings(name, &enrolled.value);
@@ -401,15 +406,15 @@ fn check_endings(domain: &Domain) -> Result<(), No> {
 }
 
 /// Refuses a disk that other hosts do not have.
-fn check_disks(domain: &Domain, surveyed: &[Surveyed], removed: &[Removed]) -> anyhow::Result<()> {
+fn check_disks(domain: &Domain, volume_disks: &[VolumeDisk], removed: &[Removed]) -> anyhow::Result<()> {
     let name = &domain.name;
-    if let Some(local) = surveyed.iter().find(|surveyed| !surveyed.on.clustered) {
-        let volume = &local.on.volume;
+    if let Some(local) = volume_disks.iter().find(|found| !found.lv.clustered) {
+        let volume = &local.lv.volume;
         return Err(No(format!("{name}: its volume {volume} is in a group that is not clustered")).into());
     }
     for (index, disk) in domain.disks.iter().enumerate() {
         let local = match &disk.backing {
-            _ if surveyed.iter().any(|surveyed| surveyed.disk == index) => continue,
+            _ if volume_disks.iter().any(|found| found.disk == index) => continue,
             _ if removed.iter().any(|removed| removed.disk == index) => continue,
             Backing::Nothing => continue,
             Backing::Path(path) if path.starts_with(AOE) => continue,

@@ -12,17 +12,18 @@ use xen_plan::Situation;
 use crate::cluster::Cluster;
 use crate::cluster::registry::{conflict, entry_of};
 use crate::context::Context;
-use crate::volume::{Surveyed, uses};
+use crate::volume::{VolumeDisk, uses};
 
+/// Compares `domain` with each domain that runs, is saved or is enrolled.
 pub fn refuse(
     context: &Context,
     cluster: &mut Cluster,
     situation: &Situation,
     domain: &Domain,
-    surveyed: &[Surveyed],
+    volume_disks: &[VolumeDisk],
 ) -> anyhow::Result<()> {
     let name = &domain.name;
-    let own = entry_of(domain, uses(domain, surveyed));
+    let own = entry_of(domain, uses(domain, volume_disks));
     let refuse = |other: &Registration, told: String| match conflict(&own, other).or_else(|| shared(&own, other)) {
         Some(why) => Err(No(format!("{name}: not enrolled: {why} {told}"))),
         None => Ok(()),

@@ -1,4 +1,5 @@
-//! Lets xl parse a domain's file before it is enrolled. Otherwise a mistake would show at the next failover.
+//! Lets xl parse a domain's file in a dry run before the domain is enrolled. Otherwise a mistake in the file would show
+//! only at the next failover.
 
 use std::fs::File;
 use std::io::Write;
@@ -17,12 +18,13 @@ const XL_TIMEOUT: Duration = Duration::from_secs(60);
 /// If xl refuses this too, the fault is the host's.
 const VALID_FILE: &str = "name = \"trial\"\nkernel = \"/dev/null\"\n";
 
+/// Refuses a domain that xl would not build. If xl does not work at all on this host, that is only logged.
 pub fn check(context: &Context, domain: &Domain) -> anyhow::Result<()> {
     let name = &domain.name;
     domain.check_buildable().map_err(|why| No(format!("{name}: {}", clean(&why))))?;
-    match objection(context, &domain.to_xl()) {
+    match xl_error(context, &domain.to_xl()) {
         Ok(None) => {}
-        Ok(Some(why)) if matches!(objection(context, VALID_FILE), Ok(None)) => {
+        Ok(Some(why)) if matches!(xl_error(context, VALID_FILE), Ok(None)) => {
             bail!(No(format!(
                 "{name}: could not start with these settings, so nothing is changed: xl says: {}",
                 clean(&why)
@@ -33,7 +35,8 @@ pub fn check(context: &Context, domain: &Domain) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn objection(context: &Context, text: &str) -> anyhow::Result<Option<String>> {
+/// xl's message about the domain file `text`. `None`: xl accepts the file.
+fn xl_error(context: &Context, text: &str) -> anyhow::Result<Option<String>> {
     // xl reads only regular files.
     let mut file = File::from(memfd_create("domain", MFdFlags::MFD_CLOEXEC)?);
     file.write_all(text.as_bytes())?;

@@ -16,7 +16,9 @@ use crate::migrate::source::underway::{Migration, migrations};
 #[derive(Debug, Default, Serialize)]
 pub struct Emptiness {
     pub node: String,
+    /// The host is in maintenance.
     pub on: bool,
+    /// A person has begun the maintenance, so it does not end at the next boot.
     pub lasting: bool,
     /// The host may be switched off.
     pub empty: bool,
@@ -35,15 +37,21 @@ pub struct Listed {
     pub why: String,
 }
 
+/// How far a domain's move has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum State {
     Moves,
+    /// It waits for its turn.
     Queued,
+    /// No host can take it now.
     Waits,
     Failed,
+    /// It is migrating to the host.
     Arrives,
+    /// The maintenance has ended, and the domain will move back to the host.
     Returns,
+    /// The maintenance has ended, and the domain cannot move back.
     Stays,
 }
 
@@ -185,7 +193,8 @@ pub fn last_copy(situation: &Situation, domain: &str, volume: &str) -> Option<St
 
 fn needed(cluster: &mut Cluster, situation: &Situation, node: &str) -> anyhow::Result<Vec<Needed>> {
     let unknown = |why| Needed { why: format!("{why}; its volumes may be on this host's disks"), ..Needed::default() };
-    let mut needed: Vec<_> = copies::entries(&mut cluster.client)?.1.into_iter().map(unknown).collect();
+    let (_, unreadable_records) = copies::entries(&mut cluster.client)?;
+    let mut needed: Vec<_> = unreadable_records.into_iter().map(unknown).collect();
 
     let stops = situation.stops_without(node);
     let advice = match situation.going_before(node).first() {

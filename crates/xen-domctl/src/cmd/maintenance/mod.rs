@@ -113,7 +113,7 @@ impl Cluster {
     /// [`No`], or the cluster has no majority.
     pub fn refuse_maintenance(&mut self, domain: &str, node: &str) -> anyhow::Result<()> {
         let key = keys::maintenance(node);
-        let (_, entry) = self.client.get(&key, false).map_err(|error| about(&key, error))?;
+        let entry = self.current_key(&key).map_err(|error| about(&key, error))?;
         let is_off = |text: &str| serde_json::from_str(text).is_ok_and(|maintenance: Maintenance| !maintenance.on);
         if entry.is_none_or(|entry| is_off(&entry.value)) {
             return Ok(());

@@ -5,9 +5,12 @@ use xen_plan::Situation;
 
 use crate::cluster::Cluster;
 
+/// Why the host must not reboot now.
 #[derive(Debug, PartialEq, Eq)]
 enum Objection {
+    /// The cluster has no majority, or would have none because another voter is missing.
     NoMajority,
+    /// The other host would lose its majority, and its watchdog would reset it.
     ResetsOthers,
 }
 
@@ -37,7 +40,7 @@ fn objection(situation: &Situation, node: &str, is_another_armed: bool) -> Optio
     if situation.voters.iter().any(|voter| !situation.is_member(voter)) {
         return Some(Objection::NoMajority);
     }
-    is_another_armed.then_some(Objection::ResetsOthers)
+    if is_another_armed { Some(Objection::ResetsOthers) } else { None }
 }
 
 #[cfg(test)]

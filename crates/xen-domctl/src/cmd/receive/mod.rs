@@ -77,6 +77,7 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
     }
     Ready::new(options.ready_fd).announce().context("ready-fd")?;
 
+    // The lobby limits the connections that have not authenticated yet.
     let lobby = Lobby::default();
     let migrations = AtomicUsize::new(0);
     let commands = AtomicUsize::new(0);
@@ -90,6 +91,7 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
             thread::Builder::new().name("sweep".into()).spawn_scoped(scope, later)?;
         }
 
+        // The pulse shows cluster-join that this loop still turns.
         let mut pulse = Pulse::start("xen-receive", context.socket.as_deref());
         while let Some(listener) = next_caller(context, &mut listeners, &mut pulse) {
             let (stream, peer) = match listener.accept() {
@@ -178,6 +180,7 @@ impl Drop for Slot<'_> {
     }
 }
 
+/// An authenticated connection, and the caller's greeting.
 struct Greeted {
     session: Session,
     hello: Hello,

@@ -28,6 +28,7 @@ use crate::remote::message::{MAX_MESSAGE, Order, PIECE, ToClient, ToServer};
 /// What a command inherits from the daemon.
 pub struct Server<'a> {
     pub socket: Option<&'a Path>,
+    /// The daemon's options `--conf` and `--key`.
     pub files: &'a args::Session,
     /// Readable when the daemon is ending.
     pub stopped: BorrowedFd<'a>,
@@ -67,7 +68,10 @@ impl Server<'_> {
         let status = job.child.wait()?;
         relayed?;
 
-        let code = status.code().or(status.signal().map(|signal| 128 + signal));
+        let code = match status.signal() {
+            Some(signal) => Some(128 + signal),
+            None => status.code(),
+        };
         let code = code.and_then(|code| u8::try_from(code).ok()).unwrap_or(2);
         Ok(session.sender.send(&ToClient::Exit(code).encode())?)
     }
@@ -121,8 +125,10 @@ impl Server<'_> {
             clean(verb)
         );
 
-        let conf = files.and(self.files.conf.as_deref());
-        let key = files.and(self.files.key.as_deref());
+        // Only `migrate` has these two options.
+        let is_migration = files.is_some();
+        let conf = if is_migration { self.files.conf.as_deref() } else { None };
+        let key = if is_migration { self.files.key.as_deref() } else { None };
         let mut arguments = vec![verb.into(), "--here".into()];
         for (option, path) in [("--socket", self.socket), ("--conf", conf), ("--key", key)] {
             if let Some(path) = path {
@@ -172,7 +178,7 @@ impl Job {
             self.send_output(session)?;
             if has_message {
                 let message = session.receiver.receive(MAX_MESSAGE)?;
-                self.obey(&message.ok_or_else(|| anyhow!("the connection was closed"))?)?;
+                self.handle_message(&message.ok_or_else(|| anyhow!("the connection was closed"))?)?;
             }
         }
     }
@@ -195,7 +201,7 @@ impl Job {
         Ok(has_sent)
     }
 
-    fn obey(&mut self, message: &[u8]) -> anyhow::Result<()> {
+    fn handle_message(&mut self, message: &[u8]) -> anyhow::Result<()> {
         match ToServer::decode(message).map_err(anyhow::Error::msg)? {
             // Keys that the terminal has no room for are lost, as on a serial line.
             ToServer::Input(keys) if self.is_terminal => {

@@ -21,6 +21,7 @@ use crate::volume::{Active, CLOSE_TIMEOUT};
 /// The length of one write.
 const BLOCK: usize = 4 << 20;
 
+/// A row of `vg-tool lvs`.
 #[derive(Debug, Default, Deserialize)]
 struct Row {
     lv_full_name: String,
@@ -46,6 +47,7 @@ impl Row {
     fn obstacle(&self, all: &[Self]) -> Option<&'static str> {
         let name = self.lv_full_name.rsplit('/').next();
         let is_its_snapshot = |other: &Self| other.vg_uuid == self.vg_uuid && Some(other.origin.as_str()) == name;
+        // lvs(8) explains the letters of lv_attr.
         match self.lv_attr.as_bytes() {
             _ if all.iter().any(is_its_snapshot) => Some("has snapshots"),
             [b's' | b'S', ..] => Some("is a snapshot"),
@@ -73,6 +75,7 @@ fn rows(context: &Context) -> anyhow::Result<Vec<Row>> {
     context.vg_tool.report("lvs", "lv_full_name,lv_attr,lv_tags,vg_uuid,lv_uuid,origin")
 }
 
+/// The tag of the volumes that are to be erased with the domain `name`.
 fn tag(name: &str) -> String {
     format!("xen-domctl.remove.{name}")
 }
@@ -161,7 +164,9 @@ fn erase(context: &Context, row: &Row, all: &[Row]) -> anyhow::Result<()> {
 }
 
 fn zero(context: &Context, volume: &str) -> anyhow::Result<()> {
-    let disk = Disk::open(&Path::new("/dev").join(volume), true, true)?;
+    let write = true;
+    let exclusive = true;
+    let disk = Disk::open(&Path::new("/dev").join(volume), write, exclusive)?;
     let zeroes = Aligned::new(0, BLOCK);
     let done = AtomicU64::new(0);
     log(format_args!("{volume}: overwriting {} MiB", disk.size() >> 20));

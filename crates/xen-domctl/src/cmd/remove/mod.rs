@@ -23,7 +23,7 @@ use crate::context::Context;
 use crate::definition::{Definition, copies};
 use crate::migrate;
 use crate::question::Loss;
-use crate::remote::client::Host;
+use crate::remote::client::{Host, Input};
 
 #[derive(Debug, clap::Args)]
 pub struct Removal {
@@ -50,7 +50,7 @@ pub fn remove(context: &Context, removal: &Removal) -> anyhow::Result<Exit> {
     }
 
     // Everything that can refuse is checked before the domain is destroyed.
-    let doomed = if removal.volumes {
+    let to_erase = if removal.volumes {
         erase::own_volumes(context, &mut cluster, name)?
     } else {
         refuse_stale(context, &mut cluster, name)?;
@@ -62,8 +62,8 @@ pub fn remove(context: &Context, removal: &Removal) -> anyhow::Result<Exit> {
     {
         return Err(No(format!("{name}: {state}: shut it down first, or use --force")).into());
     }
-    let mut items: Vec<_> = doomed.iter().map(|volume| format!("all data on {volume}")).collect();
-    items.extend(cluster.enrolment(name, false)?.iter().flat_map(|enrolled| losses::settings(name, &enrolled.value)));
+    let mut items: Vec<_> = to_erase.iter().map(|volume| format!("all data on {volume}")).collect();
+    items.extend(cluster.enrolment(name)?.iter().flat_map(|enrolled| losses::settings(name, &enrolled.value)));
     Loss { domain: name, action: "this removes", items: &items }.confirm_intended(context)?;
 
     let mut changed = state.is_some();
@@ -79,16 +79,16 @@ pub fn remove(context: &Context, removal: &Removal) -> anyhow::Result<Exit> {
     }
     anyhow::ensure!(!context.is_interrupted(), "{name}: interrupted; it is stopped, and not removed");
 
-    erase::mark(context, name, &doomed)?;
+    erase::mark(context, name, &to_erase)?;
     // A repeated command takes the volumes from the enrolment as long as that exists, so it outlives the other lists.
     let records = [keys::registry, keys::copies, keys::scrub, keys::backup, keys::domain, keys::outages];
     for key in records.map(|key_of| key_of(name)) {
-        while let (_, Some(entry)) = cluster.client.get(&key, false)? {
+        while let Some(entry) = cluster.current_key(&key)? {
             changed |= cluster.replace(key.clone(), None, entry.revision)?;
         }
     }
     if changed {
-        crate::history::typed(context, name);
+        crate::history::record_command(context, name);
     }
 
     let mut erased = Vec::new();
@@ -144,9 +144,12 @@ fn destroy(context: &Context, name: &str) -> anyhow::Result<()> {
     let exit = match Host::of(context, name) {
         Some(host) => {
             let session = host.connect(&migrate::Options::default())?;
-            host.run(session, vec!["destroy".into(), name.into()], false, &context.signals)?
+            host.run(session, vec!["destroy".into(), name.into()], Input::None, &context.signals)?
         }
-        None => stop::destroy(context, name, false)?,
+        None => {
+            let starts_again = false;
+            stop::destroy(context, name, starts_again)?
+        }
     };
     if !matches!(exit, Exit::Ok | Exit::Code(0)) {
         bail!("{name}: is not removed");

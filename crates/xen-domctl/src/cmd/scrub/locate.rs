@@ -19,13 +19,13 @@ const READS: usize = 4;
 const MAX_LISTED_PLACES: usize = 32;
 
 /// Compares the `legs` of a volume of `size` bytes. `volume` is its name, VG/LV. `read` returns these bytes of each leg, and
-/// `counts` says whether the legs must be equal at an offset.
+/// `must_be_equal` says whether the legs must be equal at an offset.
 pub fn locate(
     volume: &str,
     legs: &[&Copy],
     size: u64,
     mut read: impl FnMut(&Range<u64>) -> anyhow::Result<Vec<Vec<u8>>>,
-    counts: impl Fn(u64) -> bool,
+    must_be_equal: impl Fn(u64) -> bool,
 ) -> anyhow::Result<Differences> {
     let named = legs.iter().map(|leg| ScrubbedLeg { volume: leg.volume.clone(), home: leg.home.clone(), blank: 0 });
     let mut found = Differences { volume: volume.into(), legs: named.collect(), ..Differences::default() };
@@ -35,7 +35,7 @@ pub fn locate(
             let piece = start..size.min(start + PIECE);
             let began = Instant::now();
             let sectors = compare(start, legs.len(), || read(&piece))?;
-            for sector in sectors.into_iter().filter(|sector| counts(sector.offset)) {
+            for sector in sectors.into_iter().filter(|sector| must_be_equal(sector.offset)) {
                 add(&mut found, sector);
             }
             done.store(piece.end, Relaxed);

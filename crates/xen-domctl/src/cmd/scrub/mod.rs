@@ -37,6 +37,7 @@ struct Compared<'a> {
     in_halves: u64,
     /// The volumes whose legs differ.
     volumes: Vec<Differences>,
+    /// The copies that have unreadable sectors.
     bad: Vec<Bad<'a>>,
 }
 
@@ -72,6 +73,7 @@ pub fn show_last(context: &Context, name: &str, json: bool) -> anyhow::Result<Ex
 
 fn scrub_one(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> {
     let mut cluster = context.cluster()?;
+    // The generation of the domain's lock shows later whether it has moved. `None`: the domain is stopped.
     let generation = match cluster.holder(name)? {
         Some(_) => Some(cluster.require_ours(name)?.generation),
         None => None,
@@ -113,7 +115,7 @@ fn scrub_one(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> 
         located: Located::new(time, &volumes),
         unknown: former.map(|former| former.unknown.clone()).unwrap_or_default(),
     };
-    let (_, entry) = cluster.client.get(&keys::scrub(name), false)?;
+    let entry = cluster.current_key(&keys::scrub(name))?;
     cluster.replace(keys::scrub(name), Some(serde_json::to_string(&scrub)?), entry.map_or(0, |it| it.revision))?;
 
     let host = generation.is_some().then_some(situation.node.as_str());
@@ -174,7 +176,8 @@ fn compare_running<'a>(
 ) -> anyhow::Result<Compared<'a>> {
     let mut compared = Compared::default();
     for array in arrays(copies) {
-        if whole_name(&array[0].volume) != array[0].volume {
+        let are_legs = whole_name(&array[0].volume) != array[0].volume;
+        if are_legs {
             compared.volumes.extend(compare_legs(context, cluster, name, &array)?);
             continue;
         }
@@ -201,7 +204,7 @@ fn compare_legs(
     let before = revision()?;
     let top =
         || Top::of(&control, id).filter(|top| top.is_raid).ok_or_else(|| anyhow!("{volume}: is not an active raid1"));
-    let sectors = top()?.synced.1;
+    let (_, sectors) = top()?.synced;
 
     context.vg_tool.run_shown(&["lvchange", "--syncaction", "check", "--", volume])?;
     let wait = || {
@@ -213,7 +216,11 @@ fn compare_legs(
             }
         }
     };
-    let mismatches = progress::during(volume, sectors >> 11, || Some(top().ok()?.synced.0 * 512), wait)?;
+    let bytes_done = || {
+        let (sectors_done, _) = top().ok()?.synced;
+        Some(sectors_done * 512)
+    };
+    let mismatches = progress::during(volume, sectors >> 11, bytes_done, wait)?;
 
     let mut found = None;
     if mismatches > 0 {
@@ -230,7 +237,7 @@ fn compare_legs(
     }
     anyhow::ensure!(revision()? == before, INTERRUPTED);
     if let Some(found) = &mut found
-        && let Err(error) = rot::judge(context, name, id, found)
+        && let Err(error) = rot::compare_with_backup(context, name, id, found)
     {
         log(format_args!("{volume}: is not compared with its last backup: {error:#}"));
     }

@@ -8,7 +8,8 @@ use serde_json::json;
 
 use crate::backup::rot::repair;
 
-/// `host` has the domain, if any does.
+/// Prints the result of the domain's scrub. `host` has the domain, if any does. `volumes` are the raid1 volumes whose
+/// legs differ.
 pub fn print(name: &str, host: Option<&str>, scrub: &Scrub, volumes: &[Differences], json: bool) -> anyhow::Result<()> {
     let mut out = nines_cli::stdout();
     if json {
@@ -38,6 +39,7 @@ fn leg_name(leg: &ScrubbedLeg) -> String {
     if leg.home.is_empty() { leg.volume.clone() } else { format!("{} ({})", leg.volume, leg.home) }
 }
 
+/// A line for each range in which the legs differ, and a summary.
 fn describe(found: &Differences) -> Vec<String> {
     let volume = &found.volume;
     let mut lines = Vec::new();
@@ -58,7 +60,8 @@ fn describe(found: &Differences) -> Vec<String> {
     }
 
     let mut with_data = found.legs.iter().filter(|leg| leg.blank < found.different);
-    if let (Some(leg), None) = (with_data.next(), with_data.next())
+    if let Some(leg) = with_data.next()
+        && with_data.next().is_none()
         && leg.blank == 0
     {
         lines.push(format!("{volume}: only {} has data in these places, so it is most likely right", leg_name(leg)));
@@ -66,6 +69,7 @@ fn describe(found: &Differences) -> Vec<String> {
     lines
 }
 
+/// Says which legs agree with the last backup at this place. `None`: none does, or that is not known.
 fn verdict(found: &Differences, place: &Place) -> Option<String> {
     let names = |agrees: bool| {
         let legs = found.legs.iter().enumerate().filter(|(index, _)| place.agree.contains(index) == agrees);
@@ -77,6 +81,7 @@ fn verdict(found: &Differences, place: &Place) -> Option<String> {
     Some(format!("; the last backup agrees with {}, and not with {}", names(true), names(false)))
 }
 
+/// The commands that repair each place from the leg that agrees with the last backup. `on` says where to type them.
 fn advise_by_backup(found: &Differences, on: &str) -> impl Iterator<Item = String> {
     found.legs.iter().enumerate().filter_map(move |(index, leg)| {
         let places = found.places.iter().filter(|place| place.agree.first() == Some(&index));
@@ -86,6 +91,7 @@ fn advise_by_backup(found: &Differences, on: &str) -> impl Iterator<Item = Strin
     })
 }
 
+/// For each leg, the command that repairs the whole volume from it.
 fn advise(found: &Differences, on: &str) -> impl Iterator<Item = String> {
     found.legs.iter().map(move |leg| {
         format!(

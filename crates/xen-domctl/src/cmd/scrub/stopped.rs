@@ -35,7 +35,8 @@ pub fn compare<'a>(context: &Context, name: &str, copies: &[&'a Copy]) -> anyhow
     let layout = Layout::read()?;
     let mut compared = Compared::default();
     for array in arrays(copies) {
-        if whole_name(&array[0].volume) != array[0].volume {
+        let are_legs = whole_name(&array[0].volume) != array[0].volume;
+        if are_legs {
             compared.volumes.extend(compare_legs(&layout, &watch, &array, &mut compared.bad)?);
             continue;
         }
@@ -57,6 +58,7 @@ pub fn compare<'a>(context: &Context, name: &str, copies: &[&'a Copy]) -> anyhow
     Ok(compared)
 }
 
+/// Notices when the domain is started or its volumes are used during the scrub.
 struct Watch<'a> {
     cluster: RefCell<Cluster>,
     name: &'a str,
@@ -75,7 +77,10 @@ impl Watch<'_> {
     /// The revisions of the copies' records. Each start of the domain and each activation of a raid1 changes one.
     fn revisions(&self, copies: &[&Copy]) -> anyhow::Result<Vec<Option<u64>>> {
         let mirrors = copies.iter().map(|copy| format!("{}{}", keys::MIRRORS, copy.array));
-        let revision = |key: String| Ok(self.cluster.borrow_mut().client.get(&key, false)?.1.map(|it| it.revision));
+        let revision = |key: String| {
+            let entry = self.cluster.borrow_mut().current_key(&key)?;
+            Ok(entry.map(|entry| entry.revision))
+        };
         mirrors.chain([keys::copies(self.name)]).map(revision).collect()
     }
 }
@@ -104,7 +109,7 @@ fn compare_legs<'a>(
         }
     }
     // After a crash the legs may differ where a bitmap says so. The next activation resyncs those regions.
-    let counts = |offset: u64| bitmaps.iter().all(|bitmap| Meta::is_clean_at(bitmap, size / 512, offset));
+    let must_be_equal = |offset: u64| bitmaps.iter().all(|bitmap| Meta::is_clean_at(bitmap, size / 512, offset));
 
     let mut unreadable = 0;
     let read = |piece: &Range<u64>| {
@@ -122,7 +127,7 @@ fn compare_legs<'a>(
         }
         Ok(pieces)
     };
-    let found = locate(volume, legs, size, read, counts)?;
+    let found = locate(volume, legs, size, read, must_be_equal)?;
     Ok(if found.different > 0 { Some(found) } else { None })
 }
 

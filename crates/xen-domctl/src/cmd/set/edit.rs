@@ -1,4 +1,5 @@
-//! The changes of `xen-domctl set`, made in the text of a domain file. Making a change twice changes nothing more.
+//! The options of `xen-domctl set`, and how they change the text of a domain file. This file does no I/O to the cluster
+//! or to xl. Making a change twice changes nothing more.
 
 use anyhow::{anyhow, bail};
 use xen_host::disk::Disk;
@@ -37,6 +38,7 @@ pub struct Changes {
     pub json: bool,
 }
 
+/// Parses `KEY=VALUE`. An empty value gives `None`, which takes the key out of the file.
 fn setting(text: &str) -> Result<(String, Option<Value>), String> {
     let (key, value) = text.split_once('=').ok_or("a setting is KEY=VALUE, such as memory=2g")?;
     let value = match key {
@@ -122,8 +124,9 @@ impl Changes {
         Ok(text)
     }
 
+    /// Applies the settings for a NIC, such as `vlan=30`. The domain must have exactly one.
     fn change_nic(&self, vifs: &mut [String]) -> anyhow::Result<()> {
-        for (key, value) in nic::KEYS.iter().flat_map(|key| self.settings.iter().filter(move |it| it.0 == *key)) {
+        for (key, value) in nic::KEYS.iter().flat_map(|key| self.settings.iter().filter(move |(own, _)| own == *key)) {
             let ([vif], []) = (&mut *vifs, &self.add_vif[..]) else {
                 bail!("{key}= is for a domain with one NIC: use --remove-vif, and --add-vif bridge=xenbr0v30,mtu=1400");
             };
@@ -145,7 +148,7 @@ impl Changes {
                 "{vdev}: is both removed and added: remove it first, and add it in a second command"
             );
             match disks.iter().filter_map(|disk| Disk::parse(disk).ok()).find(|disk| disk.vdev == *vdev) {
-                Some(old) if (&old.backing, old.access) == (&new.backing, new.access) => {}
+                Some(old) if old.backing == new.backing && old.access == new.access => {}
                 Some(old) => bail!("{vdev} is {} already; --remove-disk {vdev} takes it away", old.specification),
                 None => {
                     let others: Vec<_> = disks.iter().filter_map(|disk| Disk::parse(disk).ok()).collect();

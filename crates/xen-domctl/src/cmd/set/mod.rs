@@ -24,7 +24,7 @@ use crate::backup::lock::{call_off, call_off_if};
 use crate::cluster::Cluster;
 use crate::cluster::registry::new_uuid;
 use crate::context::Context;
-use crate::definition::{Definition, running_here, tell_pending};
+use crate::definition::{Definition, log_pending_changes, running_here};
 use crate::enrolled::differences::{has_parts, parts};
 use crate::enrolled::protect::keep_disk;
 use crate::remote::client::own_words;
@@ -38,15 +38,16 @@ pub fn set(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
     }
 }
 
-/// A person who types `memory=64` for a guest of 32 GiB has left out the unit.
-pub fn refuse_slip(context: &Context, changes: &Changes) -> anyhow::Result<()> {
+/// On a terminal, refuses a `memory=` without a unit that would more than halve the guest's memory. A person who types
+/// `memory=64` for a guest of 32 GiB has left out the unit.
+pub fn refuse_missing_unit(context: &Context, changes: &Changes) -> anyhow::Result<()> {
     let bare = own_words().iter().rev().find_map(|word| word.strip_prefix("memory=")?.parse::<u64>().ok());
     let Some(new) = bare else { return Ok(()) };
     if !stdin().is_terminal() || !stderr().is_terminal() {
         return Ok(());
     }
     let name = &changes.domain;
-    let old = context.cluster()?.enrolment(name, true)?.map_or(0, |enrolled| enrolled.value.memory);
+    let old = context.cluster()?.last_seen_enrolment(name)?.map_or(0, |enrolled| enrolled.value.memory);
     anyhow::ensure!(
         new >= old / 2,
         No(format!(
@@ -78,6 +79,7 @@ fn change(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
         return Err(No(format!("{name}: not changed: xl 4.20 does not know `{key}'; see xen-domain.cfg(5)")).into());
     }
 
+    // `added` is the file with the additions only, and `whole` has the removals too.
     let whole = changes.with_removals(&added)?;
     let is_own = |vdev: &&String| before.domain.disks.iter().any(|it| it.vdev == **vdev && it.access == Access::Write);
     keep_disk(name, before.enrolment.as_ref(), &changes.rules, changes.remove_disk.iter().find(is_own))?;
@@ -106,7 +108,7 @@ fn change(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
         let wanted = enrolled(&mut cluster, name)?.as_started(context)?;
         let applied = apply(context, changes, &wanted, &running);
         if applied.is_err() {
-            crate::history::typed_and_failed(context, name);
+            crate::history::record_failed_command(context, name);
             // A new disk that could not be attached might keep the domain from starting after a failover.
             let now = running_here(&mut cluster, name)?.unwrap_or(running);
             let is_new = |vdev: &String| now.disks.iter().chain(&before.domain.disks).all(|disk| disk.vdev != *vdev);
@@ -121,9 +123,9 @@ fn change(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
 
     warn_if_unprotected(&mut cluster, name);
     if changed {
-        crate::history::typed(context, name);
+        crate::history::record_command(context, name);
     }
-    let pending = tell_pending(context, name)?;
+    let pending = log_pending_changes(context, name)?;
     if let (None, Some(holder)) = (&pending, cluster.holder(name)?) {
         log(format_args!("{name}: the change applies only at its next start; the domain is on {}", holder.node));
     }
@@ -141,7 +143,7 @@ pub fn hand_over(context: &Context, changes: &Changes) -> anyhow::Result<()> {
     }
     let disks = changes.add_disk.iter().map(|(_, disk)| disk.clone()).filter(|disk| disk.access == Access::Write);
     let new = Domain { disks: disks.collect(), ..enrolled(&mut context.cluster()?, &changes.domain)?.domain };
-    let active: Vec<_> = context.vg_tool.survey(&new)?.into_iter().filter(|disk| disk.on.active).collect();
+    let active: Vec<_> = context.vg_tool.volume_disks(&new)?.into_iter().filter(|disk| disk.lv.active).collect();
     context.vg_tool.deactivate(&RunDir::open()?, &new.name, &uses(&new, &active), Duration::ZERO)
 }
 
@@ -163,7 +165,8 @@ fn apply(context: &Context, changes: &Changes, wanted: &Domain, running: &Domain
     let has_disk = |vdev: &str| running.disks.iter().any(|disk| disk.vdev == vdev);
     for vdev in changes.remove_disk.iter().filter(|vdev| has_disk(vdev)) {
         call_off(context, "set", name);
-        block::detach(context, name, vdev, false)?;
+        let force = false;
+        block::detach(context, name, vdev, force)?;
         changed = true;
     }
     // The last NIC goes first, so that the places of the others in the note stay the same.
@@ -172,12 +175,13 @@ fn apply(context: &Context, changes: &Changes, wanted: &Domain, running: &Domain
         changed = true;
     }
 
-    if let Some(size) = within_limit(changes, wanted, running, ("memory", "maxmem")) {
+    if let Some(size) = within_limit(changes, wanted, running, "memory", "maxmem") {
         sizes::mem_set(context, name, size)?;
         changed = true;
     }
-    if let Some(vcpus) = within_limit(changes, wanted, running, ("vcpus", "maxvcpus")) {
-        sizes::vcpu_set(context, name, vcpus, false)?;
+    if let Some(vcpus) = within_limit(changes, wanted, running, "vcpus", "maxvcpus") {
+        let ignore_host = false;
+        sizes::vcpu_set(context, name, vcpus, ignore_host)?;
         changed = true;
     }
     if changes.sets(SYSTEM) && wanted.get(SYSTEM) != running.get(SYSTEM) {
@@ -202,7 +206,7 @@ fn apply(context: &Context, changes: &Changes, wanted: &Domain, running: &Domain
 }
 
 /// The new memory or number of CPUs, if it differs and the domain was built with room for it.
-fn within_limit(changes: &Changes, wanted: &Domain, running: &Domain, (key, limit): (&str, &str)) -> Option<u32> {
+fn within_limit(changes: &Changes, wanted: &Domain, running: &Domain, key: &str, limit: &str) -> Option<u32> {
     let new = wanted.number(key)?;
     let now = running.number(key)?;
     let most = running.number(limit).unwrap_or(now);

@@ -1,4 +1,5 @@
-//! `xen-domctl set --new-disk`: makes an erased raid1, and adds it as `--add-disk` does.
+//! `xen-domctl set --new-disk`: creates an erased, mirrored volume, and adds it to the domain as `--add-disk` does. If
+//! that fails, the volume is removed again.
 
 use anyhow::bail;
 use nines_cli::{Exit, No, log, report};
@@ -30,14 +31,17 @@ pub fn add(context: &Context, changes: &Changes, NewDisk { vdev, bytes }: &NewDi
     let mut cluster = context.cluster()?;
     cluster.catch_up()?;
     let before = enrolled(&mut cluster, name)?;
-    // A single host that was set up by hand has best-effort guests, and their new disks are mirrored within it.
+    // In a cluster of one host, the volume gets its second leg when a second host comes.
+    // But a single host that was set up by hand has best-effort guests, and their new disks are mirrored within it.
     let awaits_leg =
         before.enrolment.iter().any(|it| it.copies.is_some() && !it.best_effort) && cluster.situation()?.is_alone();
     drop(cluster);
 
-    let own = before.enrolment.iter().flat_map(|it| &it.volumes).find_map(|volume| Some(volume.split_once('/')?.0));
-    let vg = match (own, &groups(&Pv::all(context)?, Pv::is_clustered)[..]) {
-        (Some(own), _) => own.into(),
+    let mut volumes = before.enrolment.iter().flat_map(|it| &it.volumes);
+    let own_group = volumes.find_map(|volume| volume.split_once('/')).map(|(group, _)| group);
+    let clustered = groups(&Pv::all(context)?, Pv::is_clustered);
+    let vg = match (own_group, &clustered[..]) {
+        (Some(group), _) => group.into(),
         (None, [only]) => only.clone(),
         _ => bail!(No(format!("{name}: is in no volume group yet: use vg-tool lvcreate --erase, and --add-disk"))),
     };
@@ -59,7 +63,7 @@ pub fn add(context: &Context, changes: &Changes, NewDisk { vdev, bytes }: &NewDi
     let made = making.create(context, &[New { volume, bytes: *bytes, is_raid1: !awaits_leg, disks: Vec::new() }]);
     let done = made.and_then(|()| making.deactivate(context)).and_then(|()| change(context, &changes));
     // In doubt the volume stays.
-    let enrolment = context.cluster().ok().and_then(|mut cluster| cluster.enrolment(name, false).ok()?);
+    let enrolment = context.cluster().ok().and_then(|mut cluster| cluster.enrolment(name).ok()?);
     if done.is_err() && enrolment.is_some_and(|it| !it.value.volumes.contains(&full_name)) {
         if let Err(error) = making.undo(context) {
             report(&error);

@@ -1,4 +1,5 @@
-//! The settings of `xen-domctl set` that change the domain's NIC, such as `vlan=30`.
+//! The settings of `xen-domctl set` that change the domain's NIC, such as `vlan=30`. This file checks their values, and
+//! edits xl's specification of the NIC. A VLAN is expressed by the bridge's name: `xenbr0v30` is VLAN 30 of `xenbr0`.
 
 use xen_host::bridges::{self, vlan_of};
 use xen_host::needs::bridge_of;
@@ -8,6 +9,8 @@ use crate::enrolled::differences::{has_parts, parts};
 /// In the order in which they are applied.
 pub const KEYS: [&str; 5] = ["bridge", "vlan", "mac", "mtu", "rate"];
 
+/// Checks the value for one of the [`KEYS`], and returns it in the form that xl gets.
+///
 /// # Errors
 /// What the value of this key has to be.
 pub fn checked(key: &str, value: &str) -> Result<String, &'static str> {
@@ -36,7 +39,7 @@ pub fn with(vif: &str, key: &str, value: Option<&str>) -> String {
     let (base, id) = split(&bridge);
     let new_bridge = match key {
         "vlan" => Some(value.map_or_else(|| base.into(), |id| format!("{base}v{id}"))),
-        "bridge" if split(value.unwrap_or_default()).1.is_none() => {
+        "bridge" if !names_vlan(value.unwrap_or_default()) => {
             id.map(|id| format!("{}v{id}", value.unwrap_or("xenbr0")))
         }
         _ => None,
@@ -48,6 +51,11 @@ pub fn with(vif: &str, key: &str, value: Option<&str>) -> String {
     let others = parts(vif).filter(|part| part.split('=').next() != Some(key));
     let new = others.chain(value.map(|value| format!("{key}={value}"))).collect::<Vec<_>>().join(",");
     if has_parts(vif, &new) && has_parts(&new, vif) { vif.into() } else { new }
+}
+
+fn names_vlan(bridge: &str) -> bool {
+    let (_base, vlan) = split(bridge);
+    vlan.is_some()
 }
 
 /// Splits a bridge's name into its base and its VLAN. An existing bridge `priv1` is not split unless a bridge `pri` exists.

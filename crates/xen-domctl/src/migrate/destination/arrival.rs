@@ -39,7 +39,8 @@ pub fn prepare(domain: &Moving, start: &Start) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The last steps before the new, still paused domain may run. Returns its id if it has disks to connect.
+/// The last steps before the new, still paused domain may run. Returns xl's id of the domain. `None`: it has no disks
+/// to connect.
 pub fn finish(domain: &Moving, start: &Start) -> anyhow::Result<Option<u32>> {
     let id = keep_queues(domain, &start.queues).context("cannot give its disks the same number of queues as before")?;
     if has_qemu(domain)? {
@@ -61,6 +62,7 @@ fn has_qemu(domain: &Moving) -> anyhow::Result<bool> {
     Ok(domain.run.read(&domain.name)?.is_some_and(|noted| noted.is_hvm()))
 }
 
+/// Sets whether requests to the parked volumes wait or fail.
 fn set_parked(domain: &Moving, requests: Requests) -> anyhow::Result<()> {
     for (vg, lv) in domain.mirrored.iter().filter_map(|name| name.split_once('/')) {
         parked::set(vg, lv, requests).with_context(|| format!("{vg}/{lv}"))?;
@@ -68,6 +70,7 @@ fn set_parked(domain: &Moving, requests: Requests) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks that the configuration in `start` can run on this host, and writes it to the domain's note.
 fn check_and_note(run: &RunDir, name: &str, start: &Start) -> anyhow::Result<()> {
     let config = run.config(name);
     let domain = notes::parse_note(start.config.as_bytes(), &config)?;

@@ -1,4 +1,6 @@
-//! Carries out what the destination's state machine decides. Each call that may block runs in a thread.
+//! The I/O of a migration on the host that receives the domain. The state machine [`Destination`] decides each step.
+//! This file carries the steps out: it runs `xl migrate-receive`, passes the guest's memory to it, changes the volumes
+//! and asks the cluster. Each call that may block runs in a thread, and its result is the machine's next event.
 
 use std::io::{self, PipeReader, PipeWriter, Read};
 use std::os::fd::{AsFd, OwnedFd};
@@ -45,6 +47,7 @@ const XL_STALL_TIMEOUT: Duration = Duration::from_secs(180);
 pub struct Admitted<'a> {
     pub context: &'a Context,
     pub name: String,
+    /// The name of the source host.
     pub from: String,
     pub run: RunDir,
     pub guard: Guard,
@@ -55,8 +58,9 @@ pub struct Admitted<'a> {
 }
 
 impl Admitted<'_> {
+    /// Runs the migration to its end.
     pub fn run(self) -> anyhow::Result<()> {
-        let (mut inlet, used) = Inlet::new(self.session.receiver);
+        let (mut inlet, spare_buffers) = Inlet::new(self.session.receiver);
         // If receiving the first message fails, there is nothing to undo yet.
         let start = match ToDestination::receive(&mut inlet).with_context(|| self.from.clone())? {
             Some(ToDestination::Start(start)) => *start,
@@ -83,9 +87,9 @@ impl Admitted<'_> {
 
         let stopped = self.stopped.try_clone()?;
         let events = driver.events();
-        let (over, ending) = io::pipe()?;
+        let (has_ended, ending) = io::pipe()?;
         spawn_named("stop", move || {
-            let fds = [&stopped, &over].map(|pipe| PollFd::new(pipe.as_fd(), PollFlags::POLLIN));
+            let fds = [&stopped, &has_ended].map(|pipe| PollFd::new(pipe.as_fd(), PollFlags::POLLIN));
             if await_only_first(&fds) {
                 let _ = events.send(Event::Stop);
             }
@@ -96,12 +100,12 @@ impl Admitted<'_> {
             driver,
             socket,
             start,
-            reconnecting: None,
+            id_to_reconnect: None,
             feed: None,
             header: Header::default(),
-            used,
-            taken: 0,
-            hurry: None,
+            spare_buffers,
+            pieces_written: 0,
+            exit_trigger: None,
             _ending: ending,
             reservation: None,
             no_search: NoSearch::default(),
@@ -116,17 +120,20 @@ struct DestinationDriver {
     socket: Option<PathBuf>,
     start: Start,
     /// The id of the new domain, if it has disks to connect.
-    reconnecting: Option<u32>,
+    id_to_reconnect: Option<u32>,
+    /// xl's standard input. `None`: xl has not started, or its input is closed.
     feed: Option<Feed>,
+    /// Rewrites the domain's configuration at the start of xl's stream.
     header: Header,
     /// Takes back the memory of the pieces that xl has got.
-    used: SyncSender<Vec<u8>>,
+    spare_buffers: SyncSender<Vec<u8>>,
     /// How many pieces xl has got.
-    taken: usize,
+    pieces_written: usize,
     /// Once this pipe is closed, xl has to exit within [`XL_EXIT_TIMEOUT`].
-    hurry: Option<PipeWriter>,
+    exit_trigger: Option<PipeWriter>,
     /// Dropping this pipe ends the thread that waits for the daemon to stop.
     _ending: PipeWriter,
+    /// Keeps other domains from taking the memory that this one needs.
     reservation: Option<Reservation>,
     no_search: NoSearch,
     guard: Guard,
@@ -171,9 +178,9 @@ impl DestinationDriver {
         while let Some(feed) = self.feed.as_mut().filter(|feed| feed.backlog() > 0) {
             match feed.write_next() {
                 Ok(Some(piece)) => {
-                    let _ = self.used.try_send(piece);
-                    self.taken += 1;
-                    if self.taken.is_multiple_of(PIECES_PER_ACK) {
+                    let _ = self.spare_buffers.try_send(piece);
+                    self.pieces_written += 1;
+                    if self.pieces_written.is_multiple_of(PIECES_PER_ACK) {
                         self.driver.send(&ToSource::Taken.encode());
                     }
                 }
@@ -198,7 +205,7 @@ impl DestinationDriver {
 
     fn seen(&self) -> String {
         let domain = &self.driver.domain;
-        whereabouts::now(&domain.xl, self.socket.as_deref(), &domain.run, &domain.name)
+        whereabouts::describe(&domain.xl, self.socket.as_deref(), &domain.run, &domain.name)
     }
 
     fn act(&mut self, action: Action) -> anyhow::Result<()> {
@@ -219,7 +226,7 @@ impl DestinationDriver {
             Action::CloseXl => self.close_xl(),
             Action::Send(ToSource::Ready) => match finish(&driver.domain, &self.start) {
                 Ok(id) => {
-                    self.reconnecting = id;
+                    self.id_to_reconnect = id;
                     driver.send(&ToSource::Ready.encode());
                 }
                 // With its input closed, xl destroys its copy and exits, which cancels the migration.
@@ -306,9 +313,9 @@ impl DestinationDriver {
         })
     }
 
-    /// Books the part of the pause that the source does not see.
+    /// Adds the time until the guest's devices work again to its recorded downtime. The source cannot see that time.
     fn account_for_reconnection(&self) -> io::Result<()> {
-        let Some(id) = self.reconnecting else { return Ok(()) };
+        let Some(id) = self.id_to_reconnect else { return Ok(()) };
         let name = self.driver.domain.name.clone();
         let socket = self.socket.clone();
         spawn_named("reconnect", move || {
@@ -339,8 +346,8 @@ impl DestinationDriver {
 
         let allowance = self.start.allowance();
         self.feed = Some(Feed::new(input, XL_STALL_TIMEOUT + allowance)?);
-        let (hurried, hurry) = io::pipe()?;
-        self.hurry = Some(hurry);
+        let (exit_triggered, exit_trigger) = io::pipe()?;
+        self.exit_trigger = Some(exit_trigger);
 
         let events = self.driver.events();
         let (reading, read) = mpsc::channel::<()>();
@@ -357,7 +364,7 @@ impl DestinationDriver {
 
         let events = self.driver.events();
         spawn_named("work", move || {
-            if let Err(error) = running.wait_unless(hurried.as_fd(), XL_EXIT_TIMEOUT + allowance) {
+            if let Err(error) = running.wait_unless(exit_triggered.as_fd(), XL_EXIT_TIMEOUT + allowance) {
                 log(format_args!("cannot receive the domain with xl migrate-receive: {error:#}"));
             }
             let _ = events.send(Event::XlExited);
@@ -371,6 +378,6 @@ impl DestinationDriver {
 
     fn close_xl(&mut self) {
         self.feed = None;
-        self.hurry = None;
+        self.exit_trigger = None;
     }
 }

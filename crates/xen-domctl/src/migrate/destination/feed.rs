@@ -16,6 +16,7 @@ use crate::migrate::waits::enlarge_pipe;
 /// How long one call waits for xl.
 const WRITE_WAIT: Duration = Duration::from_millis(50);
 
+/// The pipe to xl, and a queue of the pieces of the guest's memory that are not yet written to it.
 #[derive(Debug)]
 pub struct Feed {
     pipe: File,
@@ -23,6 +24,7 @@ pub struct Feed {
     /// How much of the oldest piece is written.
     written: usize,
     stall_timeout: Duration,
+    /// Since when the pipe has accepted nothing. `None`: the last write has worked.
     full_since: Option<Instant>,
 }
 

@@ -25,17 +25,21 @@ const TAKE_BACK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the source may take to destroy a small copy and to deactivate the volumes.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// What the driver reports to the state machine. Most events are the result of the [`Action`] with a similar name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// The result of [`Action::Activate`].
     Activated(Result<(), String>),
+    /// A message from the source.
     Peer(ToDestination),
+    /// The connection to the source has ended, for this reason.
     PeerGone(String),
     /// Bytes that xl has written, addressed to the source.
     XlOut(Vec<u8>),
     XlClosed,
     XlExited,
     Accepted(Ownership),
+    /// The number of the offer that returns the lock to the source.
     OfferedBack(Result<u64, String>),
     RetractedBack(Ownership),
     Destroyed(Result<(), String>),
@@ -43,6 +47,7 @@ pub enum Event {
     VolumesExclusive(Result<(), String>),
     VolumesOff(Result<(), String>),
     Unlocked(Result<(), String>),
+    /// The timer of [`Action::Later`] has expired.
     Retry,
     /// The daemon is stopping.
     Stop,
@@ -58,6 +63,7 @@ pub enum Found {
     Nothing,
 }
 
+/// What the state machine tells the driver to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Reserve the memory, check the other disks, write the domain's note, and activate the volumes shared.
@@ -68,12 +74,16 @@ pub enum Action {
     /// Close xl's input. xl then destroys its copy and exits. If xl does not exit, end it.
     CloseXl,
     Send(ToSource),
+    /// Accept the source's offer of the domain's lock. The offer has this number.
     Accept(u64),
+    /// Offer the lock back to the source.
     OfferBack,
+    /// Withdraw the offer with this number, which [`Self::OfferBack`] has made.
     RetractBack(u64),
     Unlock,
     /// Destroy the copies that xl may have left.
     Destroy,
+    /// Look for the domain in `xl list`.
     Inspect,
     /// Activate the volumes exclusively, once the source has deactivated them.
     VolumesExclusive,
@@ -98,13 +108,16 @@ pub enum End {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Activating,
+    /// xl has been started, and has not yet written its greeting.
     WantBanner,
     Streaming,
+    /// xl has built the paused domain. The destination waits for the source's "go".
     WantGo,
     Accepting {
         /// Whether the message that the cluster does not answer was logged already.
         has_logged: bool,
     },
+    /// xl has got its "go", and has not yet reported whether the domain runs.
     WantReport,
     Inspecting,
     /// The migration has failed: xl exits, and its copy of the domain is destroyed.
@@ -112,6 +125,7 @@ enum State {
     OfferingBack {
         tries: u32,
     },
+    /// The lock is offered back under this number, and the source has not accepted it yet.
     Returning(u64),
     Unlocking,
     VolumesOff,
@@ -134,6 +148,7 @@ enum LockOwner {
 pub struct Destination {
     state: State,
     offer: u64,
+    /// Extra time for a domain with much memory: see [`Start::allowance`].
     allowance: Duration,
     is_connected: bool,
     xl_runs: bool,

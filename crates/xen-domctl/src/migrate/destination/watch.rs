@@ -33,7 +33,12 @@ pub fn watch(xl: &Xl, socket: Option<&Path>, run: &RunDir, name: &str) -> anyhow
     let arrived = Instant::now();
     // xl's monitor process ends with the domain, but also when the domain migrates again.
     let ended = poll_until(&mut [PollFd::new(process.as_fd(), PollFlags::POLLIN)], Some(arrived + WATCH_PERIOD))?;
-    if ended && xl.find(&Identity::of(run, name)?.by_uuid())?.is_empty() && whereabouts::is_ours(socket, name) {
+    if !ended {
+        return Ok(());
+    }
+    let identity = Identity::of(run, name)?.by_uuid();
+    let is_gone = xl.find(&identity)?.is_empty();
+    if is_gone && whereabouts::is_ours(socket, name) {
         let seconds = arrived.elapsed().as_secs();
         log(format_args!("{name}: ended {seconds} s after its arrival; {}", last_lines(&xl_log)));
     }

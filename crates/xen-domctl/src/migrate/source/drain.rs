@@ -32,8 +32,8 @@ const QUIET_POLLS: u32 = 5;
 /// # Errors
 /// Names the first disk that is not ready within `limit`, or one of the `volumes` whose gate is closed.
 pub fn drain(disks: &[PathBuf], volumes: &[Use], limit: Duration) -> Result<(), String> {
-    let counters: Vec<(&PathBuf, PathBuf)> = disks.iter().filter_map(|disk| Some((disk, counter(disk)?))).collect();
-    settle(&counters, limit, || check_gates(&gates(volumes)))?;
+    let counters = with_counters(disks);
+    wait_until_idle(&counters, limit, || check_gates(&gates(volumes)))?;
     flush(disks, limit)
 }
 
@@ -42,11 +42,11 @@ pub fn drain(disks: &[PathBuf], volumes: &[Use], limit: Duration) -> Result<(), 
 pub fn await_bare_disks(domain: &Domain, limit: Duration) -> Result<(), No> {
     let own = domain.disks.iter().filter(|disk| disk.access == Access::Write).filter_map(|disk| disk.path());
     let bare: Vec<_> = own.filter(|path| path.starts_with(AOE)).map(Path::to_path_buf).collect();
-    let counters: Vec<_> = bare.iter().filter_map(|disk| Some((disk, counter(disk)?))).collect();
+    let counters = with_counters(&bare);
     if counters.is_empty() {
         return Ok(());
     }
-    settle(&counters, limit, || Ok(())).map_err(No)
+    wait_until_idle(&counters, limit, || Ok(())).map_err(No)
 }
 
 /// Flushes all disks in parallel. A flush cannot be interrupted, so its thread is abandoned after `limit`.
@@ -93,7 +93,7 @@ pub fn check_gates(gates: &[(&Use, Gate)]) -> Result<(), String> {
 }
 
 /// Waits as [`drain`] does, for pairs of a disk and the file with its counters. An error of `check` ends the wait.
-fn settle(
+fn wait_until_idle(
     counters: &[(&PathBuf, PathBuf)],
     limit: Duration,
     check: impl Fn() -> Result<(), String>,
@@ -116,6 +116,17 @@ fn settle(
         thread::sleep(POLL_INTERVAL);
     }
     check()
+}
+
+/// Pairs each block device among `disks` with its [`counter`].
+fn with_counters(disks: &[PathBuf]) -> Vec<(&PathBuf, PathBuf)> {
+    let mut counters = Vec::new();
+    for disk in disks {
+        if let Some(counter) = counter(disk) {
+            counters.push((disk, counter));
+        }
+    }
+    counters
 }
 
 /// The sysfs file in which the kernel counts a disk's requests in flight.
@@ -147,14 +158,14 @@ mod tests {
         let disk = PathBuf::from("/dev/vg/web");
         let counters = [(&disk, counter.clone())];
         fs::write(&counter, "0 2\n").unwrap();
-        let why = settle(&counters, Duration::from_millis(50), || Ok(())).unwrap_err();
+        let why = wait_until_idle(&counters, Duration::from_millis(50), || Ok(())).unwrap_err();
         assert!(why.starts_with("/dev/vg/web: writes have been under way"), "{why}");
         let done = thread::spawn(move || {
             thread::sleep(Duration::from_millis(100));
             fs::write(&counter, "0 0\n").unwrap();
             Instant::now()
         });
-        settle(&counters, Duration::from_secs(60), || Ok(())).unwrap();
+        wait_until_idle(&counters, Duration::from_secs(60), || Ok(())).unwrap();
         assert!(Instant::now() > done.join().unwrap());
         // A file has no counters, nor has a missing disk.
         drain(&[folder.path().into(), "/nonexistent".into()], &[], Duration::from_secs(60)).unwrap();
@@ -179,7 +190,7 @@ mod tests {
         let with = |inflight: &str, failed, holds| {
             fs::write(&counter, inflight).unwrap();
             let gates = [(&used, Gate { size: 0, id: String::new(), path: (253, 1), failed, holds })];
-            settle(&[(&disk, counter.path().into())], Duration::from_secs(60), || check_gates(&gates))
+            wait_until_idle(&[(&disk, counter.path().into())], Duration::from_secs(60), || check_gates(&gates))
         };
         assert_eq!(with("0 0", false, true), Ok(()));
         for inflight in ["0 0", "0 2"] {

@@ -1,4 +1,6 @@
-//! Carries out what the source's state machine decides. Each call that may block runs in a thread.
+//! The I/O of a migration on the host that the domain leaves. The state machine [`Source`] decides each step. This file
+//! carries the steps out: it runs `xl migrate`, sends the guest's memory, changes the volumes and asks the cluster.
+//! Each call that may block runs in a thread, and its result is the machine's next event.
 
 use std::fs::File;
 use std::io::{self, PipeWriter, Write};
@@ -47,6 +49,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// What the main thread receives.
 enum Input {
     Event(Event),
+    /// `xl migrate` has connected, and its stream can be read.
     Transport(Stream),
     /// The guest was suspended in the middle of a flush.
     MidFlush,
@@ -58,6 +61,7 @@ impl From<Event> for Input {
     }
 }
 
+/// The result of one attempt to migrate, whether it has worked or not.
 pub struct Moved {
     pub end: End,
     /// The destination has reported that the domain runs there.
@@ -67,7 +71,9 @@ pub struct Moved {
     /// The length of xl's stream, and what was left of it on the wire.
     pub bytes: u64,
     pub sent: u64,
+    /// How many rounds xl has needed to copy the memory.
     pub rounds: usize,
+    /// How long the guest has stood still, if it was suspended.
     pub pause: Option<Pause>,
     /// The time from the destination's "ready" to its report that the domain runs.
     pub handover: Option<Duration>,
@@ -82,6 +88,22 @@ struct XlStream {
     _cancel: PipeWriter,
 }
 
+/// The domain that is to leave this host, after it has passed all checks.
+pub struct Departure<'a> {
+    pub name: &'a str,
+    /// The destination's name.
+    pub node: &'a str,
+    pub run: &'a RunDir,
+    /// The domain's row in `xl list`.
+    pub row: &'a Row,
+    /// The longest time for which the guest may stand still.
+    pub max_pause: Option<Duration>,
+    pub volumes: &'a [Use],
+    pub start: &'a Start,
+    pub watch: Watch,
+}
+
+/// Runs one migration on the source host.
 pub struct SourceDriver {
     driver: Driver<Input>,
     window: Arc<Window>,
@@ -91,8 +113,10 @@ pub struct SourceDriver {
     disks: Vec<PathBuf>,
     /// xl's id of the domain.
     id: u32,
-    /// Set from just before the guest's suspension until the migration ends or is called off.
+    /// Keeps the domain's I/O limit switched off. It is set from just before the guest's suspension until the migration
+    /// ends or is called off.
     lifted: Option<Lifted>,
+    /// Tells whether the guest was suspended in the middle of a flush. The drain consumes it.
     watch: Option<Watch>,
     mid_flush: bool,
     transport: Option<Transport>,
@@ -105,9 +129,11 @@ pub struct SourceDriver {
     confirmed: bool,
     bytes: u64,
     sent: u64,
+    /// Follows the rounds of the copy, slows a busy guest down, and measures the pause.
     pacer: Pacer,
     /// The reason to call the migration off, until the state machine has got it.
-    objection: Option<String>,
+    cancel_reason: Option<String>,
+    /// When xl was told that the destination is ready.
     ready: Option<Instant>,
     handover: Option<Duration>,
 }
@@ -115,12 +141,10 @@ pub struct SourceDriver {
 impl SourceDriver {
     pub fn new(
         context: &Context,
-        name: &str,
-        node: &str,
-        run: &RunDir,
-        (row, max_pause): (&Row, Option<Duration>),
-        (volumes, start, watch): (&[Use], &Start, Watch),
-        (cluster, outlet, mut receiver): (Cluster, Outlet, Receiver),
+        Departure { name, node, run, row, max_pause, volumes, start, watch }: Departure<'_>,
+        cluster: Cluster,
+        outlet: Outlet,
+        mut receiver: Receiver,
     ) -> anyhow::Result<Self> {
         let transport = Transport::listen(&run.transport(name))?;
         let domain = Moving {
@@ -170,7 +194,7 @@ impl SourceDriver {
             bytes: 0,
             sent: 0,
             pacer,
-            objection: None,
+            cancel_reason: None,
             ready: None,
             handover: None,
         })
@@ -218,7 +242,7 @@ impl SourceDriver {
 
     /// As [`Driver::next`], and keeps the limit of the pause. No timer runs while the memory is copied.
     fn next(&mut self) -> Option<Input> {
-        if let Some(reason) = self.objection.take() {
+        if let Some(reason) = self.cancel_reason.take() {
             return Some(Event::CallOff(reason).into());
         }
         let Some(deadline) = self.pacer.deadline() else { return self.driver.next() };
@@ -306,7 +330,7 @@ impl SourceDriver {
 
     fn send_piece(&mut self, mut piece: Vec<u8>) {
         self.bytes += piece.len() as u64;
-        self.objection = self.pacer.follow(&piece).err();
+        self.cancel_reason = self.pacer.follow(&piece).err();
         let sent = self.driver.send_piece(&mut piece, self.window.is_backed_up());
         self.sent += sent as u64;
         self.window.note_sent(piece, self.pacer.is_suspended());
@@ -315,7 +339,7 @@ impl SourceDriver {
             && !self.closed
             && let Err(why) = self.lift_disk_limit()
         {
-            self.objection = Some(why);
+            self.cancel_reason = Some(why);
         }
     }
 

@@ -30,7 +30,7 @@ pub fn withdraw_offer(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
     cluster.catch_up()?;
     let node = cluster.client.status()?.node;
     let own_lock = cluster.holder(name)?.filter(|holder| holder.node == node);
-    let Some((_, offer)) = own_lock.and_then(|holder| holder.offered_to) else { return Ok(()) };
+    let Some((_destination, offer)) = own_lock.and_then(|holder| holder.offered_to) else { return Ok(()) };
     if let Ownership::Unknown(why) = cluster.retract(name, offer) {
         bail!(
             "{name}: cannot call off its unfinished migration, so the destination may still take the guest over: {why}"

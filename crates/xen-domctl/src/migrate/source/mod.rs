@@ -29,12 +29,16 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long the destination may take to destroy a small copy and to deactivate the volumes.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// What the driver reports to the state machine. Most events are the result of the [`Action`] with a similar name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// The result of [`Action::Share`].
     Shared(Result<(), String>),
+    /// The number of the offer of the domain's lock.
     Offered(Result<u64, String>),
+    /// A message from the destination.
     Peer(ToSource),
+    /// The connection to the destination has ended, for this reason.
     PeerGone(String),
     /// Bytes that xl has written, addressed to the destination.
     XlData(Vec<u8>),
@@ -48,6 +52,7 @@ pub enum Event {
     /// The timer of [`Action::Later`] has expired.
     Retry,
     Drained(Result<(), String>),
+    /// The result of [`Action::DestroyAway`].
     AwayDestroyed(Result<(), String>),
     VolumesOff(Result<(), String>),
     VolumesBack(Result<(), String>),
@@ -57,6 +62,7 @@ pub enum Event {
     CallOff(String),
 }
 
+/// What the state machine tells the driver to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Make the volumes shared instead of exclusive, except those that the host mirrors.
@@ -72,12 +78,15 @@ pub enum Action {
     /// Wait until the last writes of the suspended domain are durable, and check that it can resume elsewhere. Then
     /// park the volumes that the host mirrors.
     Drain,
+    /// Withdraw the offer of the lock that has this number.
     Retract(u64),
+    /// Accept the destination's offer with this number, which returns the lock.
     AcceptBack(u64),
     /// Report [`Event::Retry`] after this time. A new `Later` replaces the timer.
     Later(Duration),
-    /// Destroy the copy that xl has renamed.
+    /// Destroy the suspended copy on this host, which xl has renamed because it has migrated away.
     DestroyAway,
+    /// Deactivate the volumes.
     VolumesOff,
     /// Remove the domain's note, because nothing of the domain is left on this host.
     Forget,
@@ -154,7 +163,7 @@ pub struct Source {
     has_logged_wait: bool,
     end: End,
     /// Why the migration is to fail, once the present step allows that.
-    trouble: Option<String>,
+    pending_failure: Option<String>,
 }
 
 impl Source {
@@ -174,7 +183,7 @@ impl Source {
             destination_failed: false,
             has_logged_wait: false,
             end: End::Moved,
-            trouble: None,
+            pending_failure: None,
         }
     }
 
@@ -201,7 +210,7 @@ impl Source {
             (State::Offering, Event::Offered(Ok(offer))) => {
                 self.offer = Some(offer);
                 self.start.offer = offer;
-                if let Some(reason) = self.trouble.take() {
+                if let Some(reason) = self.pending_failure.take() {
                     return self.abandon(reason, out);
                 }
                 self.state = State::Starting;
@@ -209,8 +218,8 @@ impl Source {
                 self.send(ToDestination::Start(self.start.clone().into()), out);
             }
             // Only remember the failure. The running step must finish before it can be undone.
-            (State::Sharing | State::Offering, Event::Signal) => self.trouble = Some("interrupted".into()),
-            (State::Sharing | State::Offering, Event::PeerGone(reason)) => self.trouble = Some(reason),
+            (State::Sharing | State::Offering, Event::Signal) => self.pending_failure = Some("interrupted".into()),
+            (State::Sharing | State::Offering, Event::PeerGone(reason)) => self.pending_failure = Some(reason),
 
             (State::Starting, Event::Peer(ToSource::Banner)) => {
                 self.state = State::Streaming;
@@ -241,19 +250,19 @@ impl Source {
             // stay suspended. So the source waits for xl's "go" and answers it with a failure.
             (State::WantGo, Event::PeerGone(reason)) => {
                 out.push(Action::Log(format!("{reason}; xl resumes the domain here as soon as it can be told to")));
-                self.trouble = Some(reason);
+                self.pending_failure = Some(reason);
             }
             (State::WantGo | State::Draining, Event::Peer(ToSource::Outcome(Outcome::Failed { reason, .. }))) => {
-                self.trouble = Some(reason);
+                self.pending_failure = Some(reason);
             }
             (State::WantGo, Event::XlData(bytes)) => self.parse_go(&bytes, out),
-            (State::Draining, Event::PeerGone(reason)) => self.trouble = Some(reason),
+            (State::Draining, Event::PeerGone(reason)) => self.pending_failure = Some(reason),
             (State::Draining, Event::Drained(result)) => {
                 if let Err(reason) = result {
-                    self.trouble.get_or_insert(reason);
+                    self.pending_failure.get_or_insert(reason);
                 }
-                if self.trouble.is_some() {
-                    return self.never_go(out);
+                if self.pending_failure.is_some() {
+                    return self.cancel_instead_of_go(out);
                 }
                 self.state = State::GoSent;
                 self.go_sent = true;
@@ -264,7 +273,7 @@ impl Source {
             (State::GoSent, Event::Peer(ToSource::Outcome(Outcome::Running))) => self.tell(End::Moved, out),
             (State::GoSent | State::Retracting, Event::Peer(ToSource::Outcome(Outcome::Failed { reason, lock }))) => {
                 // If the source has cancelled the migration, keep the source's reason.
-                self.trouble.get_or_insert(reason);
+                self.pending_failure.get_or_insert(reason);
                 self.destination_failed = true;
                 match lock {
                     Lock::Returned(offer) => {
@@ -276,7 +285,7 @@ impl Source {
             }
             (State::GoSent, Event::PeerGone(reason)) => {
                 out.push(Action::Log(format!("{reason}; asking the cluster whether the destination has taken over")));
-                self.trouble = Some(reason);
+                self.pending_failure = Some(reason);
                 self.retract(out);
             }
             // The destination takes too long. If it has not accepted the lock yet, the domain stays at the source.
@@ -285,7 +294,7 @@ impl Source {
                 out.push(Action::Later(HANDOVER_TIMEOUT));
             }
             (State::GoSent, Event::Retracted(Ownership::Ours)) => {
-                self.trouble = Some("the destination took too long".into());
+                self.pending_failure = Some("the destination took too long".into());
                 self.tell(End::Failed(self.reason()), out);
             }
             (State::Retracting, Event::Retracted(ownership)) => match ownership {
@@ -366,7 +375,7 @@ impl Source {
     }
 
     fn reason(&self) -> String {
-        self.trouble.clone().unwrap_or_else(|| "the destination failed".into())
+        self.pending_failure.clone().unwrap_or_else(|| "the destination failed".into())
     }
 
     /// Cancels the migration before xl has written "go".
@@ -415,21 +424,22 @@ impl Source {
         self.xl_output.extend_from_slice(bytes);
         match handshake::seen(&self.xl_output, handshake::GO) {
             Seen::Part => {}
-            Seen::Whole if self.trouble.is_none() => {
+            Seen::Whole if self.pending_failure.is_none() => {
                 self.state = State::Draining;
                 out.push(Action::Drain);
             }
             // The destination is gone or has failed, so "go" is not passed on.
-            Seen::Whole => self.never_go(out),
+            Seen::Whole => self.cancel_instead_of_go(out),
             Seen::SomethingElse => {
-                self.trouble = Some("xl gave unexpected output instead of its permission to start the domain".into());
-                self.never_go(out);
+                self.pending_failure =
+                    Some("xl gave unexpected output instead of its permission to start the domain".into());
+                self.cancel_instead_of_go(out);
             }
         }
     }
 
     /// Cancels the migration after xl has written "go", but before "go" was sent to the destination.
-    fn never_go(&mut self, out: &mut Vec<Action>) {
+    fn cancel_instead_of_go(&mut self, out: &mut Vec<Action>) {
         self.send(ToDestination::Cancel, out);
         self.retract(out);
     }

@@ -1,4 +1,5 @@
-//! Reads xl's stream in pieces, and the destination's acknowledgements of them.
+//! Reads the guest's memory from `xl migrate` in pieces, and receives the destination's acknowledgements of them. Both
+//! update the [`Window`], which limits how many pieces are under way.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -14,7 +15,7 @@ use super::window::{Shut, Window};
 use crate::migrate::message::{MAX_MESSAGE, ToSource};
 use crate::migrate::waits::await_only_first;
 
-/// Receives the destination's next message. Its acknowledgements go straight to the window.
+/// Receives the destination's next message other than an acknowledgement. `None`: the connection was closed.
 pub fn receive(receiver: &mut Receiver, window: &Window) -> io::Result<Option<ToSource>> {
     while let Some(bytes) = receiver.receive(MAX_MESSAGE)? {
         match ToSource::decode(&bytes).map_err(unreadable)? {
@@ -25,7 +26,7 @@ pub fn receive(receiver: &mut Receiver, window: &Window) -> io::Result<Option<To
     Ok(None)
 }
 
-/// Reads the next piece of xl's output. Any other event is the last one.
+/// Reads the next piece of xl's output, as [`Event::XlData`]. Any other event ends the stream.
 pub fn read_piece(mut from_xl: &File, cancelled: &io::PipeReader, window: &Window, stall_timeout: Duration) -> Event {
     let mut piece = match window.await_room(stall_timeout) {
         Ok(piece) => piece,

@@ -1,5 +1,6 @@
-//! The file `NAME.moving` says which process moves a domain away from this host, and how much it has sent. node-drain
-//! waits while that number grows. The process keeps the file locked, so the file of a killed process is ignored.
+//! Publishes the progress of a migration for node-drain, which waits as long as data is being sent. The file
+//! `NAME.moving` says which process moves a domain away from this host, and how many bytes it has sent. The process
+//! keeps the file locked, so the file of a killed process is ignored.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -22,7 +23,7 @@ pub struct Migration {
     /// The process that runs the migration. SIGTERM to it cancels the migration.
     pub pid: u32,
     pub bytes: u64,
-    /// For how many seconds more than with a small domain it may be normal that nothing is sent.
+    /// Extra seconds for which this migration may send nothing, because its domain has much memory.
     #[serde(default)]
     pub allowance: u64,
 }
@@ -56,6 +57,7 @@ impl Underway {
         Ok(underway)
     }
 
+    /// Notes the total number of bytes sent so far.
     pub fn has_sent(&mut self, bytes: u64) {
         if bytes >= self.migration.bytes + UPDATE_BYTES {
             self.migration.bytes = bytes;

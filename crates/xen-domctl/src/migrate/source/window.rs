@@ -22,13 +22,17 @@ pub struct Window {
     changed: Condvar,
 }
 
+/// Counts the pieces of the guest's memory at each stage of their way.
 #[derive(Debug, Default)]
 struct Pieces {
     read: usize,
     sent: usize,
+    /// The destination has acknowledged these: its xl has got them.
     taken: usize,
+    /// The buffers of sent pieces, for reuse.
     spare: Vec<Vec<u8>>,
     is_closed: bool,
+    /// The guest is suspended, so a stall is tolerated only briefly.
     is_suspended: bool,
 }
 

@@ -1,4 +1,6 @@
-//! Carries out the actions of node-drain's machines. A failure is printed here; what follows from it is not decided here.
+//! The I/O of node-drain. Its state machines, [`super::host`] and [`super::guest`], decide what to do. This file
+//! carries out each [`Action`], and returns the result as an [`Event`]. It prints failures, but leaves their
+//! consequences to the machines.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -16,7 +18,7 @@ use xen_host::notes::{RunDir, remove};
 
 use super::guest::Stop;
 use super::host::Limits;
-use super::steps::{Action, Event, Kind, Owned, Running};
+use super::steps::{Action, Event, Kind, Owned, Quorum, Running};
 use super::turns::Turns;
 use crate::cmd::list;
 use crate::cmd::maintenance::emptiness::Emptiness;
@@ -28,7 +30,7 @@ use crate::xend::{self, Verb};
 pub struct Driver {
     pub context: Context,
     pub limits: Limits,
-    /// All hosts stop their guests now.
+    /// The whole cluster is being switched off, so all hosts stop their guests now.
     pub halts: bool,
     /// This host's name, once cluster-join has answered.
     pub node: OnceLock<String>,
@@ -41,7 +43,8 @@ pub fn marker() -> PathBuf {
 }
 
 impl Driver {
-    /// Runs a machine to its end.
+    /// Runs a state machine to its end. `step` gets the seconds since the start and the last event, and returns the
+    /// next actions.
     pub fn run(&self, mut step: impl FnMut(u64, Event) -> Vec<Action>) -> Exit {
         let began = Instant::now();
         let mut event = Some(Event::Done);
@@ -141,9 +144,11 @@ impl Driver {
         self.node.get().map_or("", String::as_str)
     }
 
-    pub fn quorum(&self) -> Option<(String, bool)> {
+    /// This host's name, and whether the cluster has quorum. `None`: cluster-join does not answer.
+    pub fn quorum(&self) -> Option<Quorum> {
         let status = self.context.cluster().and_then(|mut cluster| cluster.client.status()).ok()?;
-        Some((self.node.get_or_init(|| status.node).clone(), status.quorate))
+        let node = self.node.get_or_init(|| status.node).clone();
+        Some(Quorum { node, is_quorate: status.quorate })
     }
 
     pub fn read_emptiness(&self) -> anyhow::Result<Emptiness> {
@@ -157,7 +162,7 @@ impl Driver {
             .map(drop)
     }
 
-    /// A failure is only told: a full disk is no reason to stop the guests.
+    /// Creates the [`marker`] file. A failure is only logged: a full disk is no reason to stop the guests.
     fn mark(&self) {
         let path = marker();
         let folder = fs::create_dir_all(path.parent().unwrap_or(&path));

@@ -1,12 +1,15 @@
-//! Stops one guest. It is destroyed only after it was asked to shut down, and has had its time. This file does no I/O.
+//! The state machine with which node-drain stops one guest. The guest is destroyed only after it was asked to shut down
+//! and has had its time. This file does no I/O.
 
 use super::steps::{Action, Event, Kind};
 
+/// The stopping of one guest.
 pub struct Stop {
     name: String,
     kind: Kind,
-    /// How long the guest may take, and when it was first asked.
+    /// How many seconds the guest may take.
     limit: u64,
+    /// When the guest was first asked to shut down, in seconds since the machine's start.
     asked: u64,
     phase: Phase,
 }
@@ -15,11 +18,17 @@ pub struct Stop {
 #[derive(Clone, Copy)]
 enum Phase {
     Begin,
+    /// Ending a migration, another command or a pause that is in the way.
     Preparing,
+    /// `xen-domctl shutdown`.
     ShuttingDown,
+    /// Looking up the guest's id, for `xl shutdown`.
     FindingToAsk,
+    /// `xl shutdown`.
     Asking,
+    /// Waiting before the next `xl shutdown`.
     Pausing,
+    /// Looking up the guest's id, for `xl destroy`.
     FindingToDestroy,
     Ended,
 }

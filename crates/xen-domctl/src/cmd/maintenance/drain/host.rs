@@ -1,8 +1,9 @@
-//! Decides how long a host waits for its domains to move, and when it stops them. This file does no I/O.
+//! The state machine with which node-drain empties this host. It begins a maintenance, waits while the domains move
+//! away, stops those that are left, and then waits until no other host needs this host's disks. This file does no I/O.
 
 use nines_cli::Exit;
 
-use super::steps::{Action, Event, Kind, Owned, Running};
+use super::steps::{Action, Event, Kind, Owned, Quorum, Running};
 use crate::cmd::maintenance::emptiness::{Emptiness, State};
 
 /// How long to wait for quorum. An election or a restart of cluster-join may be under way.
@@ -17,26 +18,34 @@ const DISKS_WAIT_SECONDS: u64 = 60;
 /// The options of node-drain(8).
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
+    /// How many seconds all migrations together may take. `None`: no limit.
     pub moves: Option<u64>,
+    /// How many seconds a migration may make no progress.
     pub stall: u64,
+    /// How many seconds a guest may take to shut down.
     pub stop: u64,
     /// The host loses its power in any case.
     pub is_going_down: bool,
 }
 
+/// The draining of this host.
 pub struct Drain {
     limits: Limits,
     phase: Phase,
     node: String,
+    /// See [`Self::halt`].
     halts: bool,
     is_in_maintenance: bool,
-    /// The maintenance as it was last read, and the lines that were printed for it.
+    /// The state of the maintenance, as it was last read.
     seen: Emptiness,
+    /// The lines that were last printed about the maintenance.
     told: Vec<String>,
     /// When the last progress was seen.
     last_progress: u64,
     has_started_keeper: bool,
+    /// The migrations were cancelled since the last progress, because they had stalled.
     has_called_off: bool,
+    /// The failed migrations were given their second try.
     has_ordered_again: bool,
 }
 
@@ -90,16 +99,16 @@ impl Drain {
         let may_move = self.limits.moves.is_none_or(|limit| now < limit);
         match (self.phase.clone(), event) {
             (Phase::Begin, _) => self.go(Phase::Quorum, [Action::AskQuorum]),
-            (Phase::Quorum, Event::Quorum(Some((node, _)))) if self.halts => {
+            (Phase::Quorum, Event::Quorum(Some(Quorum { node, .. }))) if self.halts => {
                 self.node = node;
                 self.stop_domains()
             }
-            (Phase::Quorum, Event::Quorum(Some((node, true)))) => {
+            (Phase::Quorum, Event::Quorum(Some(Quorum { node, is_quorate: true }))) => {
                 self.node = node;
                 self.go(Phase::Looking, [Action::Look])
             }
             (Phase::Quorum, _) if may_move && now < QUORUM_WAIT_SECONDS => vec![Action::Pause, Action::AskQuorum],
-            (Phase::Quorum, Event::Quorum(Some((node, false)))) => {
+            (Phase::Quorum, Event::Quorum(Some(Quorum { node, is_quorate: false }))) => {
                 self.node = node;
                 saying("no domain can move, because the cluster has no majority", self.stop_domains())
             }
@@ -254,6 +263,7 @@ impl Drain {
     }
 }
 
+/// The guests to stop: the domains whose lock this host has, and all others that xl lists.
 fn to_stop(all: Vec<Running>, own: &[Owned]) -> Vec<(String, Kind)> {
     let strangers =
         all.into_iter().filter(|guest| !guest.is_half_moved && own.iter().all(|it| it.id != Some(guest.id)));

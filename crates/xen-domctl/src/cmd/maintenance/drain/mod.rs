@@ -1,4 +1,6 @@
-//! `node-drain`: makes this host ready to be switched off. [`host`] and [`guest`] decide, and [`driver`] acts.
+//! The program `node-drain`: makes this host ready to be switched off. Its domains move to other hosts, and those that
+//! cannot move are shut down. systemd runs it at each shutdown. The state machines in [`host`] and [`guest`] decide,
+//! and [`driver`] carries their actions out.
 
 mod driver;
 mod guest;
@@ -102,7 +104,8 @@ fn halted_file() -> anyhow::Result<PathBuf> {
     Ok(RunDir::open()?.hidden("drain.halted"))
 }
 
-/// Without cluster-join, a host that has guests is fenced. A restart of the daemons needs no drain.
+/// Whether systemd is shutting the host down, or is stopping cluster-join. Without cluster-join, a host that has guests
+/// is fenced. A restart of the daemons needs no drain.
 fn is_going_down() -> bool {
     let says = |words: &[&str], wanted: &str| {
         let output = Program::named("systemctl").command(words).output();
@@ -111,6 +114,7 @@ fn is_going_down() -> bool {
     says(&["is-system-running"], "stopping") || says(&["list-jobs", "cluster-join.service"], "stop")
 }
 
+/// `--end`: starts the daemons that a drain has stopped, and ends the maintenance that it has begun.
 fn end(driver: &Driver) -> anyhow::Result<()> {
     remove(&halted_file()?)?;
     if stop_file(&RunDir::open()?).exists() {
@@ -121,7 +125,7 @@ fn end(driver: &Driver) -> anyhow::Result<()> {
     }
 
     Polling::new(Duration::MAX, Duration::from_secs(1)).until(|| {
-        let is_quorate = driver.quorum().is_some_and(|(_, quorate)| quorate);
+        let is_quorate = driver.quorum().is_some_and(|quorum| quorum.is_quorate);
         if !is_quorate {
             return false;
         }

@@ -1,8 +1,8 @@
 //! `node-drain --poweroff-cluster`: switches all hosts off, in steps that all hosts finish before the next one begins.
 //!
 //! The orders travel by ssh, because they must also reach a witness, and hosts without quorum. Nothing is written to the
-//! cluster's keys, so nothing has to be undone after the next boot. A battery does not wait, so each step has a limit,
-//! and a failure ends nothing.
+//! cluster's keys, so nothing has to be undone after the next boot. The hosts may be running on a UPS battery, so
+//! each step has a time limit, and a failure does not stop the later steps.
 
 use std::process::Command;
 use std::time::Duration;
@@ -63,7 +63,7 @@ pub fn power_off(stop: u64) -> anyhow::Result<Exit> {
     // Disarming needs a majority. Without that, the last hosts would be reset instead of switched off.
     log(format_args!("waiting until no watchdog is armed"));
     let mut armed = Vec::new();
-    settle(|client| {
+    wait_for_cluster(|client| {
         let nodes = client.fences().ok()?.nodes;
         armed.clone_from(&answering);
         armed.retain(|host| nodes.iter().any(|it| it.armed && it.node == name(*host)));
@@ -81,7 +81,7 @@ pub fn power_off(stop: u64) -> anyhow::Result<Exit> {
             complain(host, "poweroff has failed");
         }
     }
-    settle(|client| {
+    wait_for_cluster(|client| {
         let status = client.status().ok()?;
         Some(status.members.iter().all(|it| it.name == status.node || it.state != MemberState::Member))
     });
@@ -108,13 +108,14 @@ fn with_xen(line: &str) -> String {
     format!("command -v node-drain >/dev/null || exit 0; {line}")
 }
 
-/// Waits a limited time until `is_done`. Does not wait for a cluster-join that does not answer.
-fn settle(mut is_done: impl FnMut(&mut Client) -> Option<bool>) {
+/// Waits until `is_done` returns true, or [`SETTLE_TIMEOUT`] has passed. `None` from `is_done` means that cluster-join
+/// does not answer, and ends the wait too.
+fn wait_for_cluster(mut is_done: impl FnMut(&mut Client) -> Option<bool>) {
     let Ok(mut client) = Client::connect(None) else { return };
     Polling::new(SETTLE_TIMEOUT, Duration::from_millis(200)).until(|| is_done(&mut client) != Some(false));
 }
 
-/// Runs a shell line on all these hosts at once.
+/// Runs a shell line on all these hosts at once. Returns each host with the result of [`run`].
 fn on_each<'a>(hosts: &[Host<'a>], line: &str, limit: Duration) -> Vec<(Host<'a>, Option<i32>)> {
     thread::scope(|scope| {
         let threads: Vec<_> = hosts.iter().map(|&host| (host, scope.spawn(move || run(host, line, limit)))).collect();

@@ -1,19 +1,23 @@
-//! What the machines of node-drain ask for, and what they are told. A machine returns a list of actions, and gets the
-//! result of the last one as its next event. All times are seconds.
+//! The actions and events of node-drain's two state machines, [`super::host`] and [`super::guest`]. A machine returns a
+//! list of actions, the driver carries them out, and the result of the last one is the machine's next event. All times
+//! are seconds.
 
 use nines_cli::Exit;
 
 use crate::cmd::maintenance::emptiness::Emptiness;
 
+/// What a machine tells the driver to do.
 #[derive(Debug)]
 pub enum Action {
+    /// Log this message.
     Say(String),
     /// Wait for a second.
     Pause,
     AskQuorum,
-    /// Read this host's maintenance.
+    /// Read what still keeps this host from being empty. The answer is [`Event::Looked`].
     Look,
-    /// Note on disk whether node-drain has begun the maintenance, so that it ends after the boot.
+    /// Create the file which says that node-drain has begun the maintenance, or with `false` remove it. The file lets
+    /// the maintenance end after the next boot.
     Mark(bool),
     /// Begin the maintenance, or have its failed moves tried again.
     Order,
@@ -21,16 +25,21 @@ pub enum Action {
     StopKeeper,
     /// Cancel the migration of this domain, or all. A migration past its hand-over ignores that, and finishes.
     CallOff(Option<String>),
+    /// List the guests that xl has.
     ListRunning,
+    /// List the domains whose lock this host has.
     ListOwned,
     /// Run a [`super::guest::Stop`] for each guest, side by side.
     Stop(Vec<(String, Kind)>),
     /// Wait until no xen-domctl command works on this domain, or on any.
     AwaitCommands(Option<String>),
-    /// These four run the command of xen-domctl that has their name.
+    /// Run `xen-domctl release` for this domain.
     Release(String),
+    /// Run `xen-domctl unpause` for this domain.
     Unpause(String),
+    /// Run `xen-domctl shutdown` for this domain, and wait that many seconds.
     Shutdown(String, u64),
+    /// Run `xen-domctl destroy` for this domain.
     Destroy(String),
     /// Ask the guest with this id to shut down, or all guests, and wait that long.
     XlShutdown(Option<u32>, u64),
@@ -46,11 +55,18 @@ pub enum Event {
     Done,
     Refused,
     Failed,
-    /// This host's name, and whether the cluster has quorum.
-    Quorum(Option<(String, bool)>),
+    Quorum(Option<Quorum>),
     Looked(Option<Emptiness>),
     Running(Option<Vec<Running>>),
     Owned(Option<Vec<Owned>>),
+}
+
+/// The answer to [`Action::AskQuorum`].
+#[derive(Debug)]
+pub struct Quorum {
+    /// This host's name.
+    pub node: String,
+    pub is_quorate: bool,
 }
 
 /// A guest that xl lists.
@@ -70,6 +86,7 @@ pub struct Owned {
     pub kind: Kind,
 }
 
+/// The state of a guest, which decides how it is stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Runs,

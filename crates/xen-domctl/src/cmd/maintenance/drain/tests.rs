@@ -2,7 +2,7 @@
 
 use super::guest::Stop;
 use super::host::{Drain, Limits};
-use super::steps::{Action, Event, Kind, Owned, Running};
+use super::steps::{Action, Event, Kind, Owned, Quorum, Running};
 use crate::cmd::maintenance::emptiness::{Emptiness, Listed, Needed, State};
 use crate::migrate::source::underway::Migration;
 
@@ -54,7 +54,7 @@ fn event(what: &str, words: &[Vec<&str>]) -> Event {
         "done" => Event::Done,
         "refused" => Event::Refused,
         "failed" => Event::Failed,
-        "quorum" => Event::Quorum(known.map(|words| ("n1".into(), words == [["yes"]]))),
+        "quorum" => Event::Quorum(known.map(|words| Quorum { node: "n1".into(), is_quorate: words == [["yes"]] })),
         "looked" => Event::Looked(known.map(looked)),
         "running" => Event::Running(known.map(|words| words.iter().map(running).collect())),
         "owned" => Event::Owned(known.map(|words| words.iter().map(owned).collect())),

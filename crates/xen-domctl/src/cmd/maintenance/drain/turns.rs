@@ -1,5 +1,6 @@
-//! When the whole cluster is switched off, its guests stop in the reverse order of their start. A battery does not wait, so
-//! all waits for a turn fit into the first half of the guests' time.
+//! Orders the shutdown of the guests when the whole cluster is switched off. They stop by class, in the reverse order
+//! of their start. The hosts may be running on a UPS battery, so all waiting for a turn fits into the first half of the
+//! time that the guests have.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -13,6 +14,7 @@ pub struct Turns {
     /// For the enrolled guests of all hosts: how many classes stop before their own.
     turns: BTreeMap<String, u32>,
     began: Instant,
+    /// The time that the guests have to shut down.
     seconds: u64,
 }
 
@@ -28,6 +30,7 @@ impl Turns {
         Self { turns, began: Instant::now(), seconds }
     }
 
+    /// The guest's turn. Turn 0 stops at once.
     pub fn of(&self, name: &str) -> u32 {
         self.turns.get(name).copied().unwrap_or(0)
     }
@@ -39,6 +42,7 @@ impl Turns {
             return self.seconds;
         }
         let last = self.turns.values().copied().max().unwrap_or(turn);
+        // Each turn gets an equal share of the first half of the time.
         let latest = Duration::from_secs(self.seconds) / 2 / last * turn;
         if let Some(left) = latest.checked_sub(self.began.elapsed()) {
             Polling::new(left, Duration::from_millis(250)).until(|| {
