@@ -21,8 +21,6 @@ use crate::context::Context;
 use crate::names::resolve_domain;
 
 const PREFIX: &str = "B_";
-/// The lock's note for a backup of `domu-backup --all`.
-pub const NIGHTLY: &str = "nightly backup";
 /// How often a backup checks whether a command waits for its lock.
 pub const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a command waits for a backup to clean up, in milliseconds.
@@ -34,8 +32,37 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// restic prunes and checks only while no host writes to the repository, and version 0.14 cannot wait for that.
 const REPOSITORY: &str = "domu-backup";
-/// That lock's note for a restore.
-const RESTORE: &str = "domu-restore";
+
+/// Who asks for one of the locks in this file. Other hosts learn that from the lock's note, so the notes must not be
+/// reworded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Requester {
+    /// A backup that a person has ordered, for its domain's lock.
+    Backup,
+    /// A backup of `domu-backup --all`, for its domain's lock.
+    NightlyBackup,
+    /// A backup or the repository's care, for the repository's lock.
+    RepositoryWriter,
+    /// A restore, for the repository's lock.
+    Restore,
+}
+
+impl Requester {
+    fn note(self) -> &'static str {
+        match self {
+            Self::Backup => "backup",
+            Self::NightlyBackup => "nightly backup",
+            Self::RepositoryWriter => "domu-backup",
+            Self::Restore => "domu-restore",
+        }
+    }
+
+    /// Who holds a lock, or waits for it. `None`: it is another command.
+    pub fn of(holder: &LockHolder) -> Option<Self> {
+        let all = [Self::Backup, Self::NightlyBackup, Self::RepositoryWriter, Self::Restore];
+        all.into_iter().find(|requester| requester.note() == holder.note)
+    }
+}
 
 /// The locks of one domain's backup: the cluster lock, and a file lock on this host.
 pub struct Lock {
@@ -136,8 +163,9 @@ impl RepositoryLock {
             }
             Ok(locks) => {
                 let own = locks.iter().find(|lock| lock.resource == REPOSITORY)?;
-                let waiter =
-                    own.waiting.iter().find(|waiter| self.purpose == Purpose::Care || waiter.note == RESTORE)?;
+                let waiter = own.waiting.iter().find(|waiter| {
+                    self.purpose == Purpose::Care || Requester::of(waiter) == Some(Requester::Restore)
+                })?;
                 format!("a backup or a restore is waiting on the host {}", waiter.node)
             }
         };
@@ -152,10 +180,10 @@ impl RepositoryLock {
 /// shared lock waits where the holder can see it.
 pub fn repository(work: &Work<'_>, purpose: Purpose, limit: Duration) -> anyhow::Result<Option<Cluster>> {
     let (mode, wait_ms) = if purpose.is_care() { (Mode::Ex, 0) } else { (Mode::Pr, VISIBLE_WAIT_MS) };
-    let note = if purpose == Purpose::Restore { RESTORE } else { "domu-backup" };
+    let requester = if purpose == Purpose::Restore { Requester::Restore } else { Requester::RepositoryWriter };
     let mut cluster = work.context.cluster()?;
     let polling = Polling::new(limit, LOCK_POLL_INTERVAL);
-    while !try_lock(&mut cluster, REPOSITORY, mode, wait_ms, note)? {
+    while !try_lock(&mut cluster, REPOSITORY, mode, wait_ms, requester)? {
         work.check()?;
         if !polling.again() {
             return Ok(None);
@@ -164,8 +192,14 @@ pub fn repository(work: &Work<'_>, purpose: Purpose, limit: Duration) -> anyhow:
     Ok(Some(cluster))
 }
 
-fn try_lock(cluster: &mut Cluster, resource: &str, mode: Mode, wait_ms: u64, note: &str) -> anyhow::Result<bool> {
-    match cluster.client.lock(resource, mode, Some(wait_ms), note) {
+fn try_lock(
+    cluster: &mut Cluster,
+    resource: &str,
+    mode: Mode,
+    wait_ms: u64,
+    requester: Requester,
+) -> anyhow::Result<bool> {
+    match cluster.client.lock(resource, mode, Some(wait_ms), requester.note()) {
         Err(error) if error.refusal().is_some_and(|it| matches!(it.kind, ErrorKind::Busy | ErrorKind::Timeout)) => {
             Ok(false)
         }
@@ -180,9 +214,9 @@ fn take(cluster: &mut Cluster, name: &str, is_nightly: bool) -> anyhow::Result<(
         return Ok(());
     }
     // A killed backup's lock outlives it for a moment. A request that waits would call a backup off.
-    let note = if is_nightly { NIGHTLY } else { "backup" };
+    let requester = if is_nightly { Requester::NightlyBackup } else { Requester::Backup };
     for _ in 0..4 {
-        if try_lock(cluster, &resource(name), Mode::Ex, 0, note)? {
+        if try_lock(cluster, &resource(name), Mode::Ex, 0, requester)? {
             return Ok(());
         }
         sleep(LOCK_POLL_INTERVAL);
@@ -232,7 +266,8 @@ pub fn call_off(context: &Context, verb: &str, typed: &str) {
 pub fn call_off_for_start(context: &Context, domain: &str) {
     let is_stopped = || context.cluster().is_ok_and(|mut cluster| matches!(cluster.holder(domain), Ok(None)));
     call_off_if(context, "create", |name, holder| {
-        name == domain && (context.is_for_keeper || (holder.note == NIGHTLY && is_stopped()))
+        let is_nightly = Requester::of(holder) == Some(Requester::NightlyBackup);
+        name == domain && (context.is_for_keeper || (is_nightly && is_stopped()))
     });
 }
 

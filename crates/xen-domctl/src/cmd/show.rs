@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::context::Context;
 use crate::definition::{Definition, running_here};
 use crate::enrolled::differences::{Difference, plain};
-use crate::enrolled::rules::typed;
+use crate::enrolled::rules::options_text;
 
 /// What is printed. The fields are those of `--json`.
 #[derive(Debug, Serialize)]
@@ -62,7 +62,7 @@ pub fn show(context: &Context, name: &str, only_file: bool, json: bool) -> anyho
         },
         host,
         enrolled: definition.enrolment.is_some(),
-        rules: definition.enrolment.as_ref().and_then(typed).unwrap_or_default(),
+        rules: definition.enrolment.as_ref().and_then(options_text).unwrap_or_default(),
         // These are xl's defaults.
         memory: domain.number("memory").unwrap_or(32),
         vcpus: domain.number("vcpus").unwrap_or(1),

@@ -19,7 +19,7 @@ use xen_host::domain::check_name;
 
 use super::remove::erase::erase_volume;
 use crate::backup;
-use crate::backup::lock::{NIGHTLY, call_off_if};
+use crate::backup::lock::{Requester, call_off_if};
 use crate::context::Context;
 use crate::volume::{Active, CLOSE_TIMEOUT};
 
@@ -121,7 +121,9 @@ pub fn snapshot(context: &Context, name: &str, label: &str, remove: bool, json: 
 }
 
 fn take(context: &Context, name: &str, label: &str) -> anyhow::Result<()> {
-    call_off_if(context, "snapshot", |domain, holder| domain == name && holder.note == NIGHTLY);
+    call_off_if(context, "snapshot", |domain, holder| {
+        domain == name && Requester::of(holder) == Some(Requester::NightlyBackup)
+    });
     let parts = backup::plan(context, name, None)?.parts;
     let group = parts.first().map(|part| part.saved.source_volume().vg.clone()).unwrap_or_default();
     // The table of contents has less than a million bytes, and the backup's other lines are short.

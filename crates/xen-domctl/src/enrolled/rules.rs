@@ -1,6 +1,7 @@
 //! The options of `xen-domctl enroll`. They stay until a person changes or resets them, because a domain is enrolled
 //! again each time its file changes.
 
+use std::fmt;
 use std::net::SocketAddr;
 
 use clap::ValueEnum;
@@ -166,28 +167,54 @@ impl Rules {
     }
 }
 
-/// The command-line options that produce this enrolment. `None`: it has only defaults.
-pub fn typed(enrolment: &Enrolment) -> Option<String> {
+/// One option of `enroll`, such as `--class 2`.
+#[derive(Debug, PartialEq, Eq)]
+pub struct EnrollOption {
+    /// With its dashes.
+    pub name: &'static str,
+    /// `None`: the option is a flag.
+    pub value: Option<String>,
+}
+
+impl fmt::Display for EnrollOption {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.value {
+            Some(value) => write!(f, "{} {value}", self.name),
+            None => f.write_str(self.name),
+        }
+    }
+}
+
+/// The options of `enroll` that produce this enrolment. Defaults are left out.
+pub fn options_of(enrolment: &Enrolment) -> Vec<EnrollOption> {
     let Enrolment { prefer, apart, class, delay, probe, probe_restart, best_effort, copies, rebuild_after, .. } =
         enrolment;
     let after = |seconds: u64| if seconds >= NEVER { "never".into() } else { seconds.to_string() };
+    let with_value = |name: &'static str, value: String| EnrollOption { name, value: Some(value) };
+    let flag = |name: &'static str| EnrollOption { name, value: None };
     let options = [
-        (!prefer.is_empty()).then(|| format!("--prefer {}", prefer.join(","))),
-        (!apart.is_empty()).then(|| format!("--apart {}", apart.join(","))),
-        (*class != DEFAULT_CLASS).then(|| format!("--class {class}")),
-        (*delay != DEFAULT_DELAY).then(|| format!("--delay {delay}")),
-        probe.map(|probe| format!("--probe {probe}")),
-        probe_restart.map(|seconds| format!("--probe-restart {seconds}")),
-        enrolment.max_pause_ms.map(|limit| format!("--max-pause {}", limit as f64 / 1000.0)),
-        enrolment.disk_rate.map(|bytes| format!("--disk-rate {}", with_unit(bytes))),
-        enrolment.disk_iops.map(|requests| format!("--disk-iops {requests}")),
-        best_effort.then(|| "--best-effort".to_owned()),
-        enrolment.protect.then(|| "--protect".to_owned()),
-        enrolment.standby.then(|| "--standby".to_owned()),
-        copies.map(|copies| format!("--copies {copies}")),
-        rebuild_after.map(|seconds| format!("--rebuild-after {}", after(seconds))),
+        (!prefer.is_empty()).then(|| with_value("--prefer", prefer.join(","))),
+        (!apart.is_empty()).then(|| with_value("--apart", apart.join(","))),
+        (*class != DEFAULT_CLASS).then(|| with_value("--class", class.to_string())),
+        (*delay != DEFAULT_DELAY).then(|| with_value("--delay", delay.to_string())),
+        probe.map(|probe| with_value("--probe", probe.to_string())),
+        probe_restart.map(|seconds| with_value("--probe-restart", seconds.to_string())),
+        enrolment.max_pause_ms.map(|limit| with_value("--max-pause", (limit as f64 / 1000.0).to_string())),
+        enrolment.disk_rate.map(|bytes| with_value("--disk-rate", with_unit(bytes))),
+        enrolment.disk_iops.map(|requests| with_value("--disk-iops", requests.to_string())),
+        best_effort.then(|| flag("--best-effort")),
+        enrolment.protect.then(|| flag("--protect")),
+        enrolment.standby.then(|| flag("--standby")),
+        copies.map(|copies| with_value("--copies", copies.to_string())),
+        rebuild_after.map(|seconds| with_value("--rebuild-after", after(seconds))),
     ];
-    options.into_iter().flatten().reduce(|all, one| format!("{all} {one}"))
+    options.into_iter().flatten().collect()
+}
+
+/// The result of [`options_of`] as one line, for messages. `None`: the enrolment has only defaults.
+pub fn options_text(enrolment: &Enrolment) -> Option<String> {
+    let options: Vec<_> = options_of(enrolment).iter().map(ToString::to_string).collect();
+    if options.is_empty() { None } else { Some(options.join(" ")) }
 }
 
 #[cfg(test)]
@@ -233,15 +260,15 @@ mod tests {
             .map(|one| format!("--{one}"))
             .collect();
         let first = after(None, &all.join(" "));
-        assert_eq!(typed(&first), Some(all.join(" ")));
+        assert_eq!(options_text(&first), Some(all.join(" ")));
         assert_eq!(after(Some(&first), ""), first);
         assert_eq!(after(Some(&first), "--prefer c"), Enrolment { prefer: vec!["c".into()], ..first.clone() });
         for option in &all {
             let reset = format!("--reset {}", option[2..].split(' ').next().unwrap());
             let others: Vec<_> = all.iter().filter(|other| *other != option).cloned().collect();
-            assert_eq!(typed(&after(Some(&first), &reset)), Some(others.join(" ")), "{reset}");
+            assert_eq!(options_text(&after(Some(&first), &reset)), Some(others.join(" ")), "{reset}");
         }
         assert_eq!(after(Some(&first), "--reset all"), after(None, ""));
-        assert_eq!(typed(&after(Some(&first), "--reset all --class 2")).unwrap(), "--class 2");
+        assert_eq!(options_text(&after(Some(&first), "--reset all --class 2")).unwrap(), "--class 2");
     }
 }

@@ -20,7 +20,7 @@ use crate::backup::lock::Purpose;
 use crate::backup::undo::Step;
 use crate::backup::work::Work;
 use crate::backup::{quoted, records, to_restic};
-use crate::enrolled::rules::typed;
+use crate::enrolled::rules::{EnrollOption, options_of};
 
 /// The files and directories that are saved.
 const FILES: &str = "/etc/cluster /etc/hosts /etc/lvm/lvm.conf /etc/lvm/backup /etc/network /etc/xen";
@@ -142,7 +142,10 @@ fn restore_line(cluster: &str, name: &str, renamed: Option<&str>, enrolment: Opt
     let restore = format!("domu-restore --restic --cluster {} {backup} {name}", quoted(cluster));
     let Some(enrolment) = enrolment else { return restore };
     let mut words = vec![format!("xen-domctl enroll {name}")];
-    words.extend(typed(enrolment).unwrap_or_default().split_whitespace().map(quoted));
+    for EnrollOption { name: option, value } in options_of(enrolment) {
+        words.push(option.to_owned());
+        words.extend(value.unwrap_or_default().split_whitespace().map(quoted));
+    }
     match (enrolment.state, words.join(" ")) {
         (Wanted::Stopped, enroll) => format!("{restore} # it was stopped; this starts it: {enroll}"),
         (_, enroll) => format!("{restore} && {{ {enroll} || status=1; }}"),

@@ -13,7 +13,7 @@ use crate::cluster::registry::AOE;
 use crate::context::Context;
 use crate::enrolled::differences::{Difference, differences};
 use crate::enrolled::old_files::as_enrolled;
-use crate::enrolled::rules::typed;
+use crate::enrolled::rules::options_text;
 use crate::names::file_of;
 use crate::question::Loss;
 
@@ -102,6 +102,6 @@ pub fn settings(name: &str, enrolment: &Enrolment) -> Vec<String> {
     }
     // Two copies are the default.
     let without_default = Enrolment { copies: enrolment.copies.filter(|copies| *copies != 2), ..enrolment.clone() };
-    items.extend(typed(&without_default));
+    items.extend(options_text(&without_default));
     items
 }

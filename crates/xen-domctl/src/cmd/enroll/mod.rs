@@ -32,7 +32,7 @@ use crate::context::Context;
 use crate::enrolled::old_files;
 use crate::enrolled::protect::keep_disk;
 use crate::enrolled::room::check_place;
-use crate::enrolled::rules::{Rules, typed};
+use crate::enrolled::rules::{Rules, options_of, options_text};
 use crate::question::Loss;
 use crate::volume::{Removed, VolumeDisk};
 use files::DomainFile;
@@ -227,8 +227,8 @@ pub fn enroll_text(
 
     // Say so if options of an earlier enrolment still apply.
     if !is_set
-        && let Some(all) = typed(&enrolment)
-        && typed(&rules.applied_to(None)).as_ref() != Some(&all)
+        && let Some(all) = options_text(&enrolment)
+        && options_of(&enrolment) != options_of(&rules.applied_to(None))
     {
         log(format_args!("{name}: is enrolled with {}; --reset OPTION takes an option back", clean(&all)));
     }
