@@ -1,4 +1,5 @@
-//! `cluster-setup alerts`: gives each node a program for `notify.d`. When all Xen hosts are dead, only a witness can tell.
+//! `cluster-setup alerts`: installs a program in `/etc/cluster/notify.d` on each node, which sends the cluster's alerts by
+//! mail or to a webhook. A witness gets it too, because when all Xen hosts are dead, only the witness can send an alert.
 
 use anyhow::Result;
 
@@ -27,7 +28,7 @@ const WEBHOOK: Program = Program {
     sender: "curl",
     package: "curl",
 };
-/// By this line, `alerts` knows a program that nobody has asked for.
+/// The receiver's line in the default mail program. By this line, `cluster-setup alerts` recognizes that default.
 const TO_ROOT: &str = "to=root # until cluster-setup alerts names another address";
 
 /// Has a new node mail its alerts to root.
@@ -42,14 +43,17 @@ fn with_receiver(program: &str, receiver: &str) -> String {
     lines.flat_map(|line| [line, "\n"]).collect()
 }
 
+/// `to` is a mail address or a URL. With `-`, it is read from standard input.
 pub fn plan(survey: &Survey, to: &str) -> Result<Plan> {
     let to = if to == "-" { first_line_of_stdin()? } else { to.into() };
-    // A line of a former webhook has quotes.
+    // An address that was copied from an installed program has quotes.
     let to = to.trim().trim_matches(['\'', '"']);
     let is_url = to.starts_with("https://") || to.starts_with("http://");
     // mail(1) takes some other addresses for files or commands.
-    let is_allowed =
-        |it: char| it.is_ascii_alphanumeric() || "@._+-=".contains(it) || is_url && ":/?&%~#,;!$*()[]{}".contains(it);
+    let is_allowed = |it: char| {
+        let is_plain = it.is_ascii_alphanumeric() || "@._+-=".contains(it);
+        is_plain || (is_url && ":/?&%~#,;!$*()[]{}".contains(it))
+    };
     require!(
         to.starts_with(char::is_alphanumeric) && (is_url || to.chars().all(is_allowed)),
         "name a mail address, or a URL that begins with https://. For several addresses, name a mail alias"
@@ -80,10 +84,14 @@ pub fn plan(survey: &Survey, to: &str) -> Result<Plan> {
 }
 
 fn first_line_of_stdin() -> std::io::Result<String> {
-    Ok(std::io::stdin().lines().next().transpose()?.unwrap_or_default())
+    match std::io::stdin().lines().next() {
+        Some(line) => line,
+        None => Ok(String::new()),
+    }
 }
 
-/// The server, if the URL has the form of a topic of ntfy. Only the server can say whether it is one.
+/// The server, if the URL has the form of a topic of ntfy, a service for push messages. Only the server can say whether it
+/// is one.
 fn ntfy_server(url: &str) -> Option<&str> {
     let (path, query) = url.split_once('?').unwrap_or((url, ""));
     // A template of ntfy reads the event itself.

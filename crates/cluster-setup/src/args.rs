@@ -1,4 +1,4 @@
-//! The command line.
+//! The command line of `cluster-setup`, and the parsers of its host and disk arguments.
 
 use std::path::PathBuf;
 
@@ -146,6 +146,7 @@ pub struct Device {
 /// A host of the command line. A witness has no disks.
 #[derive(Debug, Clone)]
 pub struct Named {
+    /// Its name or address for ssh.
     pub target: String,
     pub disks: Vec<String>,
 }
@@ -160,6 +161,7 @@ pub fn name(text: &str) -> Result<String, &'static str> {
     Ok(text.to_owned())
 }
 
+/// Parses `HOST:DISK[,DISK...]`.
 fn host(text: &str) -> Result<Named, &'static str> {
     let (target, disks) = text.split_once(':').unwrap_or((text, ""));
     if !disks.split(',').all(|disk| disk.starts_with('/')) {
@@ -168,6 +170,7 @@ fn host(text: &str) -> Result<Named, &'static str> {
     Ok(Named { target: name(target)?, disks: disks.split(',').map(str::to_owned).collect() })
 }
 
+/// Parses what `replace` removes: `NODE[:DISK]`.
 fn old(text: &str) -> Result<Named, &'static str> {
     match text.split_once(':') {
         Some((target, disk)) => Ok(Named { target: name(target)?, disks: vec![disk.to_owned()] }),
@@ -175,16 +178,16 @@ fn old(text: &str) -> Result<Named, &'static str> {
     }
 }
 
-/// The target is empty for disks alone.
+/// Parses what `replace` adds: a host, a host with disks, or only disks. The target is empty in the last case.
 fn new(text: &str) -> Result<Named, &'static str> {
-    match text {
-        _ if text.split([':', '/']).any(|word| word == "NEW") => {
-            Err("NEW is a placeholder: name the new machine or disk; lsblk lists a host's disks")
-        }
-        _ if text.starts_with('/') => Ok(Named { target: String::new(), ..host(&format!("same:{text}"))? }),
-        _ if text.contains(':') => host(text),
-        _ => old(text),
+    if text.split([':', '/']).any(|word| word == "NEW") {
+        return Err("NEW is a placeholder: name the new machine or disk; lsblk lists a host's disks");
     }
+    if text.starts_with('/') {
+        let disks = host(&format!("same:{text}"))?.disks;
+        return Ok(Named { target: String::new(), disks });
+    }
+    if text.contains(':') { host(text) } else { old(text) }
 }
 
 fn option(text: &str) -> Result<(String, String), &'static str> {

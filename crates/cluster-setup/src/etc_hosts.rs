@@ -1,4 +1,4 @@
-//! Edits the text of /etc/hosts.
+//! Edits the text of /etc/hosts, so that each node's name leads to its address in the cluster without a name server.
 
 use std::net::Ipv4Addr;
 
@@ -8,14 +8,15 @@ pub fn with_name(text: &str, name: &str, ip: Ipv4Addr) -> String {
     let ip = ip.to_string();
     let is_name = |word: &str| word.eq_ignore_ascii_case(name);
     let mut lines = Vec::new();
+    // The names for the new line.
     let mut names = Vec::new();
-    let mut is_there = name == ip;
+    let mut resolves_already = name == ip;
     for line in text.lines() {
         let (entry, comment) = line.split_at(line.find('#').unwrap_or(line.len()));
         let words: Vec<&str> = entry.split_ascii_whitespace().collect();
         let has_name = words.iter().skip(1).any(|word| is_name(word));
         if !has_name || words[0] == ip {
-            is_there |= has_name;
+            resolves_already |= has_name;
             lines.push(line.to_owned());
             continue;
         }
@@ -28,7 +29,7 @@ pub fn with_name(text: &str, name: &str, ip: Ipv4Addr) -> String {
             lines.push(comment.to_owned());
         }
     }
-    if !is_there || !names.is_empty() {
+    if !resolves_already || !names.is_empty() {
         names.push(name);
         lines.push(format!("{ip}\t{}", names.join(" ")));
     }
@@ -40,7 +41,8 @@ pub fn addresses_of_others(text: &str, names: &[&str]) -> Vec<Ipv4Addr> {
     let address = |line: &str| {
         let mut words = line.split('#').next()?.split_ascii_whitespace();
         let ip = words.next()?.parse().ok()?;
-        words.all(|word| names.iter().all(|name| !name.eq_ignore_ascii_case(word))).then_some(ip)
+        let has_name = words.any(|word| names.iter().any(|name| name.eq_ignore_ascii_case(word)));
+        if has_name { None } else { Some(ip) }
     };
     text.lines().filter_map(address).collect()
 }

@@ -1,4 +1,5 @@
-//! What `host.sh` reports about a host and its disks.
+//! The state of a host and of its disks, as the functions of `host.sh` report it in JSON. Each command decides from these
+//! facts which steps are still missing.
 
 use serde::Deserialize;
 
@@ -16,26 +17,31 @@ pub struct Facts {
     pub key: String,
     /// A line with shelf, slot and interfaces for each export.
     exports: String,
-    /// A line `ADDRESS.pv:ID` for each address at which the host has exported a physical volume.
+    /// The *labels*: a line `ADDRESS.pv:ID` for each address at which the host has exported a physical volume.
     labels: String,
     /// Empty if the host does not run Xen.
     xl_info: String,
+    /// How many guests run on the host.
     pub guests: u32,
     pub groups: Vec<Group>,
     pub has_conf: bool,
     /// Every user can read cluster.conf.
     pub is_conf_public: bool,
-    /// cluster-join has run here.
+    /// The cluster's log exists, so cluster-join has run here.
     pub has_log: bool,
     /// The host is a member of a quorate cluster, and has its vote.
     pub has_joined: bool,
     /// Its cluster-join is of a version that can test a fence method before its trial.
     pub knows_proofs: bool,
-    /// A cluster-setup on this host has its turn, see [`crate::turn`].
+    /// Another cluster-setup is adding machines or disks from this host, see [`crate::turn`].
     pub is_busy: bool,
+    /// The unit xen-keeper is enabled.
     pub has_keeper: bool,
+    /// The unit xendomains is enabled.
     pub has_xendomains: bool,
+    /// The device of Xen's watchdog exists.
     pub has_watchdog: bool,
+    /// It has a program in `notify.d`.
     pub has_alerts: bool,
     /// It has mail(1).
     pub has_mailer: bool,
@@ -48,7 +54,7 @@ pub struct Facts {
     pub kernel_fault: String,
     /// The AoE addresses that the driver knows, and those of replaced disks, with blanks between them.
     pub seen: String,
-    /// Guests are kept away from AoE, also after a boot.
+    /// It has the *guard*, the packet filter of `aoe-boot --guard` against its guests, also after a boot.
     pub has_guard: bool,
     /// Its guard leaves out the rules for the storage.
     pub is_storage_apart: bool,
@@ -56,6 +62,7 @@ pub struct Facts {
     transport: String,
     /// `cluster-setup transport` has begun with this host.
     pub is_converting: bool,
+    /// It has what the guard needs.
     pub can_guard: bool,
     pub has_grub: bool,
     pub grub_has_dom0_mem: bool,
@@ -117,8 +124,9 @@ pub struct Pv {
     pub group: String,
     /// The volumes and the parts of mirrors on it, as VG/LV.
     pub volumes: Vec<String>,
-    /// The bytes of these, and of one extent.
+    /// The bytes that these take.
     pub used: u64,
+    /// The bytes of one extent.
     pub extent: u64,
 }
 
@@ -142,8 +150,9 @@ pub struct Disk {
     pub is_local: bool,
     /// Empty unless it is a logical volume: the local group that it is a volume of.
     pub outer_group: String,
-    /// The size of its sectors in bytes, and how to give it 512.
+    /// The size of its sectors in bytes.
     pub sector: u32,
+    /// Advice on how to give it sectors of 512 bytes.
     pub how_to_format: String,
     pub bytes: u64,
     /// Empty unless it is a physical volume.
@@ -154,7 +163,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Whether it has the cluster's data, and its host does not export it.
+    /// Whether it has the cluster's data, and its host does not export it, as when the disk was kept in a reinstallation.
     pub fn is_kept(&self) -> bool {
         self.address.is_empty() && !self.group.is_empty()
     }
@@ -170,7 +179,7 @@ pub struct Volume {
 
 impl Volume {
     /// Why xen-keeper cannot give it a copy on another host. `None`: it can.
-    pub fn against_mirror(&self) -> Option<String> {
+    pub fn why_no_mirror(&self) -> Option<String> {
         match (self.lv_attr.chars().next(), self.segtype.as_str()) {
             (Some('o' | 'O'), _) => Some("has snapshots".into()),
             (Some('s' | 'S'), _) => Some("is a snapshot".into()),

@@ -1,4 +1,8 @@
-//! When the cluster gets a watchdog, what it lacks for automatic failover, and the command `fence`.
+//! Plans the cluster's fencing: when it gets a watchdog, and the command `fence`, which adds a fence device. It also writes
+//! the closing notes that say whether failover is automatic, or what is missing for that.
+//!
+//! A host that has lost the majority waits for a *grace* time (`quorum_grace`). Then it *seals* itself, by blocking its
+//! network traffic. If it cannot do that, its watchdog resets it.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -18,17 +22,20 @@ use nines_proto::ctl::FenceNode;
 use crate::network::Links;
 use crate::plan::{Plan, next_version};
 use crate::survey::{Host, Survey};
+use crate::xml::Xml;
 use crate::{args, require};
 
 const MAX_PASSWORD: u64 = 1024;
 /// A NIC needs about this long to negotiate its link again.
 const LINK_FLAP_TIME: Duration = Duration::from_secs(5);
 
+/// Whether this is a host that only a person can fence.
 fn lacks_device(node: &ClusterNode) -> bool {
     !node.witness && node.methods.iter().flat_map(|method| &method.devices).all(|device| is_a_person(&device.agent))
 }
 
-/// As [`FenceNode::needs_own_power`], for a configuration that may not be in force yet.
+/// Whether each fence method of this host fails when the host loses its power. As [`FenceNode::needs_own_power`], but
+/// for a configuration that may not be in force yet.
 fn needs_own_power(node: &ClusterNode) -> bool {
     let fails = |device: &Device| is_a_person(&device.agent) || FenceNode::is_on_board(&device.agent);
     !node.witness && node.methods.iter().all(|method| method.devices.iter().any(fails))
@@ -41,13 +48,13 @@ pub fn lacks_watchdog(survey: &Survey) -> bool {
     // A member that is down does not count: the other two would have no vote to spare.
     let present = survey.hosts.iter().filter(|host| host.is_named || host.facts.has_joined);
     let votes = present.filter(|host| nodes().all(|node| node.name != host.name || node.votes > 0)).count();
-    votes >= 3
-        && survey.conf.iter().all(|conf| conf.watchdog.is_none())
-        && (nodes().any(lacks_device)
-            || survey.hosts.iter().any(|host| host.is_new || host.is_named && host.is_witness))
+    let has_watchdog = survey.conf.as_ref().is_some_and(|conf| conf.watchdog.is_some());
+    let adds_node = survey.hosts.iter().any(|host| host.is_new || (host.is_named && host.is_witness));
+    votes >= 3 && !has_watchdog && (nodes().any(lacks_device) || adds_node)
 }
 
-/// The shortest grace that is safe for these hosts. `seals` has the time that each needs to try its seal.
+/// The shortest grace that is safe for these hosts. `seals` has the time that each needs to try its seal, or `None` if it
+/// cannot seal.
 ///
 /// A seal can be undone, so the grace need only outlast a flap and an election, and the seal's preparation on a busy
 /// host. The last two hosts need longer to fence each other. So does a host that cannot seal, because it is reset.
@@ -61,13 +68,15 @@ fn grace(conf: &Conf, seals: impl IntoIterator<Item = Option<Duration>>) -> Dura
     if conf.may_become_pair() { longest } else { needed.min(longest) }
 }
 
-/// Gives the cluster its watchdog. Or raises the grace of a cluster that has one, if a host that is set up now needs that.
+/// With `is_new`, gives the cluster its watchdog. Otherwise raises the grace of a cluster that has one, if a host that is set
+/// up now needs that.
 pub fn plan_watchdog(plan: &mut Plan, survey: &Survey, links: &[Links], conf: &mut Conf, is_new: bool) -> Result<()> {
     let delay = conf.fence_daemon.post_fail_delay;
     // The way to the other nodes can be tried only once all have their addresses.
     let known = if links.iter().any(|it| it.is_unset) { &[] } else { links };
     let addresses: String = known.iter().map(|it| format!("address {}:{}\n", it.address.ip, conf.port)).collect();
-    let asked = survey.xen_hosts().filter(|host| is_new || (host.is_new || host.is_named) && conf.watchdog.is_some());
+    let is_set_up_now = |host: &Host| host.is_new || host.is_named;
+    let asked = survey.xen_hosts().filter(|host| is_new || (is_set_up_now(host) && conf.watchdog.is_some()));
     let mut seals = Vec::new();
     for host in asked {
         let answer = host.shell.call(&["try_seal", &addresses]).with_context(|| host.name.clone())?;
@@ -97,11 +106,11 @@ fn raise_grace(plan: &mut Plan, survey: &Survey, conf: &mut Conf, grace: Duratio
 /// The notes about fencing with which each command ends.
 pub fn verdict(conf: &Conf) -> Vec<String> {
     let has_devices = conf.nodes.iter().any(|node| !node.witness && !lacks_device(node));
-    let is_hasty = has_devices && conf.fence_daemon.post_fail_delay < LINK_FLAP_TIME;
+    let fences_too_soon = has_devices && conf.fence_daemon.post_fail_delay < LINK_FLAP_TIME;
     let warning =
         "A link that is down for a few seconds gets a host switched off: see post_fail_delay in cluster.conf(5).";
     let mut notes = Vec::new();
-    if is_hasty {
+    if fences_too_soon {
         notes.push(warning.to_owned());
     }
     for ClusterNode { name, .. } in conf.nodes.iter().filter(|node| !node.unproven.is_empty()) {
@@ -150,18 +159,19 @@ fn failover(conf: &Conf) -> String {
         return format!("Failover is automatic: {who} fenced by its watchdog within {seconds} s.");
     }
 
-    let weak: Vec<&str> =
+    let without_outlet: Vec<&str> =
         conf.nodes.iter().filter(|node| needs_own_power(node)).map(|node| node.name.as_str()).collect();
-    let Some(first) = weak.first() else { return format!("Failover is automatic: {by_device}.") };
-    let cure = if has_third { "a watchdog (see cluster.conf(5))" } else { witness };
-    let outlets = format!("a switched power outlet for {} (cluster-setup fence {first} AGENT ...)", weak.join(" and "));
+    let Some(first) = without_outlet.first() else { return format!("Failover is automatic: {by_device}.") };
+    let remedy = if has_third { "a watchdog (see cluster.conf(5))" } else { witness };
+    let outlets =
+        format!("a switched power outlet for {} (cluster-setup fence {first} AGENT ...)", without_outlet.join(" and "));
     if has_devices {
         format!(
             "Failover is automatic only if the device answers: {by_device}. IPMI loses power with its host, and \
-             then the guests wait for cluster-fence --ack. To cover that, add {cure}, or {outlets}."
+             then the guests wait for cluster-fence --ack. To cover that, add {remedy}, or {outlets}."
         )
     } else {
-        format!("Automatic failover needs {cure}, or {outlets}.")
+        format!("Automatic failover needs {remedy}, or {outlets}.")
     }
 }
 
@@ -220,7 +230,8 @@ fn plan_trial(plan: &mut Plan, survey: &Survey, tester: &Host, node: &str, conf:
     ));
     plan.step(host, "write its caches to its disks", &["sync"]);
     plan.step(tester, format!("cluster-fence test --really {node}, and wait for its boot"), &["prove_device", node]);
-    let text = with_proof(&next_version(conf)?.0, node, method)?;
+    let Xml(next) = next_version(conf)?;
+    let text = with_proof(&next, node, method)?;
     *conf = Conf::parse("the new cluster.conf", &text)?;
     Ok(())
 }
@@ -240,7 +251,8 @@ fn device_of(args: &args::Device, node: &str) -> Result<Device> {
     let kind = args.agent.strip_prefix("fence_").unwrap_or(&args.agent);
     let mut attributes = args.options.clone();
     if let Some(path) = &args.password_file {
-        attributes.push(("password".into(), read_password(path).with_context(|| path.display().to_string())?));
+        let password = read_password(path).with_context(|| path.display().to_string())?;
+        attributes.push(("password".into(), password));
     }
     for (name, value) in &attributes {
         // An agent reads a line for each option.
@@ -275,7 +287,6 @@ fn status_question(device: &Device, node: &str) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::xml::Xml;
 
     /// The verdict on hosts with these agents. Two hosts are a pair, and three have a watchdog.
     fn said(agents: &str) -> String {

@@ -1,4 +1,5 @@
-//! Names the guests of a single host that will not be protected although another host comes.
+//! When a cluster of one host gets more hosts, its guests should get mirrors and failover. This module warns beforehand of
+//! the guests that will not, for example because a volume cannot be mirrored, or the new hosts lack memory.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +12,7 @@ use crate::join::dom0_mib;
 use crate::plan::Plan;
 use crate::survey::{Host, Survey, ask};
 
+/// An enrolled guest of this host, as `host.sh` reports it.
 #[derive(Deserialize)]
 struct Guest {
     name: String,
@@ -20,6 +22,7 @@ struct Guest {
     enrolment: Enrolment,
 }
 
+/// Adds the warnings to the plan.
 pub fn name_unprotected(plan: &mut Plan, survey: &Survey) -> Result<()> {
     let local = survey.local();
     let others = survey.xen_hosts().skip(1).collect::<Vec<_>>();
@@ -28,7 +31,8 @@ pub fn name_unprotected(plan: &mut Plan, survey: &Survey) -> Result<()> {
     }
     let guests: Vec<Guest> = ask(&local.shell, &["enrolment_facts"])?;
     let volumes: Vec<Volume> = if guests.is_empty() { Vec::new() } else { ask(&local.shell, &["volume_facts"])? };
-    for guest @ Guest { name, .. } in &guests {
+    for guest in &guests {
+        let name = &guest.name;
         let causes = why_unprotected(guest, &volumes, local, &others);
         if !causes.is_empty() {
             plan.losses.push(format!("{name} will not be protected: {}.", causes.join("; ")));
@@ -45,7 +49,7 @@ fn why_unprotected(guest: &Guest, volumes: &[Volume], local: &Host, others: &[&H
     if enrolment.copies != Some(1) {
         for volume in volumes.iter().filter(|volume| enrolment.volumes.contains(&volume.lv_full_name)) {
             let name = &volume.lv_full_name;
-            if let Some(why) = volume.against_mirror() {
+            if let Some(why) = volume.why_no_mirror() {
                 causes.push(format!("{name} {why}"));
             } else if enrolment.copies.is_none() {
                 causes.push(format!("{name} is not to have two copies: see enroll --copies"));
@@ -75,7 +79,10 @@ fn shortages(survey: &Survey, others: &[&Host], guests: &[Guest], volumes: &[Vol
         return Ok(all);
     }
     let wanted: u64 = guests.iter().filter(|it| !it.enrolment.best_effort).map(|it| it.enrolment.memory).sum();
-    let memory = |host: &&Host| host.facts.xen("total_memory")?.parse().ok().map(|total| total - dom0_mib(total));
+    let memory = |host: &&Host| {
+        let total: u64 = host.facts.xen("total_memory")?.parse().ok()?;
+        Some(total - dom0_mib(total))
+    };
     if let Some(free) = others.iter().map(memory).sum::<Option<u64>>()
         && free < wanted
     {
@@ -88,11 +95,12 @@ fn shortages(survey: &Survey, others: &[&Host], guests: &[Guest], volumes: &[Vol
         all.push(format!("the volumes have {used} MiB, and the new disks {room}"));
     }
 
-    let is_linear =
-        |name: &&String| volumes.iter().any(|it| it.lv_full_name == **name && it.against_mirror().is_none());
+    let is_linear = |name: &&String| volumes.iter().any(|it| it.lv_full_name == **name && it.why_no_mirror().is_none());
     let mirrored = guests.iter().filter(|it| it.enrolment.copies > Some(1)).flat_map(|it| &it.enrolment.volumes);
-    let groups: Vec<_> = mirrored.filter(is_linear).filter_map(|name| Some(name.split_once('/')?.0)).collect();
-    for (group, free) in ask::<BTreeMap<String, usize>>(&local.shell, &["free_extents"])? {
+    let groups: Vec<_> =
+        mirrored.filter(is_linear).filter_map(|name| name.split_once('/')).map(|(group, _)| group).collect();
+    let free_extents: BTreeMap<String, usize> = ask(&local.shell, &["free_extents"])?;
+    for (group, free) in free_extents {
         let needed = groups.iter().filter(|it| **it == group).count();
         if free < needed && local.disks.is_empty() {
             all.push(format!("their mirrors need {needed} free extents on {}, and {group} has {free}", local.name));

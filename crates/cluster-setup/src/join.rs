@@ -1,4 +1,5 @@
-//! Plans `create`, `add`, and the first half of `replace`. A step is left out if the survey shows its effect.
+//! Plans the steps by which hosts and disks join the cluster: `create`, `add`, and the first half of `replace`. A step is
+//! left out if the hosts show that it has been done.
 //!
 //! The order makes an interruption harmless: all hosts have their addresses, names and key before any cluster.conf names a
 //! new node, and this host has a cluster.conf before any other.
@@ -34,7 +35,7 @@ pub fn conclude(plan: &mut Plan, survey: &Survey, conf: &Conf) {
     plan.notes.extend(settings::advice(survey));
 }
 
-/// Also returns the configuration that the cluster has after these steps.
+/// Returns the plan without its closing notes, and the configuration that the cluster has after it.
 pub fn steps(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Result<(Plan, Conf)> {
     let transport = transport::choose(survey, transport)?;
     let links = network::links(survey, args.network.as_deref())?;
@@ -55,8 +56,10 @@ pub fn steps(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Res
     take_over::check(&mut plan, survey)?;
     guests::name_unprotected(&mut plan, survey)?;
 
-    connect(&mut plan, &hosts, survey.conf.as_ref().map_or(PORT, |conf| conf.port), transport)?;
-    routes::plan(&mut plan, &hosts, args.no_watchdog && !has_watchdog);
+    let port = survey.conf.as_ref().map_or(PORT, |conf| conf.port);
+    connect(&mut plan, &hosts, port, transport)?;
+    let is_without_watchdog = args.no_watchdog && !has_watchdog;
+    routes::plan(&mut plan, &hosts, is_without_watchdog);
     // After the trials, because ssh follows the names.
     share_names(&mut plan, survey, &hosts);
     transport::prepare(&mut plan, &hosts, transport)?;
@@ -98,7 +101,7 @@ pub fn steps(survey: &Survey, args: &Hosts, transport: Option<Transport>) -> Res
     Ok((plan, conf))
 }
 
-/// Addresses, and the trials of the ways between them.
+/// Gives the hosts their storage addresses, and tests the network paths between them.
 fn connect(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, transport: Transport) -> Result<()> {
     for (host, Links { nic, address, .. }) in hosts.iter().filter(|(_, links)| links.is_unset) {
         host.shell.call(&["may_configure", nic]).with_context(|| host.name.clone())?;
@@ -113,14 +116,20 @@ fn connect(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, transport: Tra
 fn absent_nodes(survey: &Survey) -> Vec<(&String, Ipv4Addr)> {
     let nodes = survey.conf.iter().flat_map(|conf| &conf.nodes);
     let away = nodes.filter(|node| survey.skipped.contains(&node.name) && survey.replaced.as_ref() != Some(*node));
-    away.filter_map(|node| match node.resolve(0).ok()?[0].first()?.ip() {
-        IpAddr::V4(ip) => Some((&node.name, ip)),
-        IpAddr::V6(_) => None,
-    })
-    .collect()
+    let mut addresses = Vec::new();
+    for node in away {
+        let Ok([first_link, _]) = node.resolve(0) else { continue };
+        if let Some(socket) = first_link.first()
+            && let IpAddr::V4(ip) = socket.ip()
+        {
+            addresses.push((&node.name, ip));
+        }
+    }
+    addresses
 }
 
-/// Members know each other already, perhaps from a name server. But `host` may have been away when `other` joined.
+/// Whether the member `host` does not resolve the name of `other` correctly. Members normally do, perhaps from a name server.
+/// But `host` may have been away when `other` joined.
 fn has_missed((host, own): (&Host, &Links), (other, theirs): (&Host, &Links)) -> bool {
     if !other.is_named || other.id == host.id {
         return false;
@@ -177,7 +186,7 @@ fn share_key(plan: &mut Plan, survey: &Survey) {
     }
 }
 
-/// Units that must not run, the bridge, and the memory of domain 0.
+/// Switches off the units that must not run, checks for a bridge, and sets the memory of domain 0.
 fn prepare(plan: &mut Plan, host: &Host) {
     let Host { name, facts, .. } = host;
     if host.is_witness {
@@ -196,7 +205,8 @@ fn prepare(plan: &mut Plan, host: &Host) {
     if facts.xen("xen_commandline").is_some_and(|line| line.contains("dom0_mem=")) {
         return;
     }
-    let size = dom0_mib(facts.xen("total_memory").and_then(|total| total.parse().ok()).unwrap_or(4096));
+    let total = facts.xen("total_memory").and_then(|total| total.parse().ok()).unwrap_or(4096);
+    let size = dom0_mib(total);
     let option = format!("dom0_mem={size}M,max:{size}M");
     if !facts.has_grub {
         plan.notes.push(format!("{name} has no update-grub: give Xen the option {option} yourself, and reboot."));
@@ -219,7 +229,7 @@ fn add_node(xml: &mut Xml, survey: &Survey, host: &Host, links: &Links) -> Resul
         if survey.drops_devices {
             xml.remove_devices(old)?;
         }
-        xml.replace_node(&old.name, (&host.name, host.id), links.second)?;
+        xml.replace_node(&old.name, &host.name, host.id, links.second)?;
         xml.note_disks(&host.name, &old.name, &survey.old_disks)?;
     } else {
         xml.add_node(&host.name, host.id, host.is_witness, links.second)?;

@@ -1,4 +1,5 @@
-//! Finds each host's address on the two links. Hosts are matched by subnet, because their NICs may have different names.
+//! Finds each host's addresses on the cluster's two networks: the storage network, and an optional second one that keeps
+//! the nodes in touch if the first fails. Hosts are matched by subnet, because their NICs may have different names.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -10,7 +11,8 @@ use serde::Deserialize;
 use crate::survey::{Host, Survey};
 use crate::{require, routes};
 
-/// For a storage network without addresses. No address is given out in any other subnet, where it might be in use.
+/// The subnet for a storage network that has no addresses yet. No address is given out in any other subnet, where it might
+/// be in use.
 const OWN_SUBNET: Address = Address { ip: Ipv4Addr::new(10, 99, 99, 0), bits: 24 };
 
 /// An interface, as `ip -j address` prints it.
@@ -33,16 +35,25 @@ struct AddressInfo {
     dynamic: bool,
 }
 
+/// An IPv4 address of a NIC.
+struct Assigned {
+    address: Address,
+    /// It is from DHCP.
+    is_leased: bool,
+}
+
 impl Nic {
     /// Its static IPv4 addresses.
     pub fn addresses(&self) -> impl Iterator<Item = Address> {
-        self.all_addresses().filter(|(_, is_leased)| !is_leased).map(|(address, _)| address)
+        self.all_addresses().filter(|it| !it.is_leased).map(|it| it.address)
     }
 
-    /// Its IPv4 addresses, and whether each is from DHCP.
-    fn all_addresses(&self) -> impl Iterator<Item = (Address, bool)> {
+    fn all_addresses(&self) -> impl Iterator<Item = Assigned> {
         let global = self.addr_info.iter().filter(|info| info.scope == "global");
-        global.filter_map(|info| Some((Address { ip: info.local.parse().ok()?, bits: info.prefixlen }, info.dynamic)))
+        global.filter_map(|info| {
+            let ip = info.local.parse().ok()?;
+            Some(Assigned { address: Address { ip, bits: info.prefixlen }, is_leased: info.dynamic })
+        })
     }
 }
 
@@ -72,6 +83,7 @@ impl fmt::Display for Address {
 /// How the other hosts reach a host.
 #[derive(Debug)]
 pub struct Links {
+    /// The NIC of the first link, which is normally on the storage network.
     pub nic: String,
     pub address: Address,
     /// The NIC does not have the address yet.
@@ -79,6 +91,7 @@ pub struct Links {
     /// The address is from DHCP, which only a witness may use.
     pub is_leased: bool,
     pub mtu: u32,
+    /// The host's address on the second network.
     pub second: Option<Ipv4Addr>,
     /// This witness talks to the hosts' second addresses.
     pub is_altnet: bool,
@@ -102,9 +115,10 @@ impl Links {
     /// The links of a host that has an address for which `is_wanted` holds.
     fn find(host: &Host, is_wanted: impl Fn(Ipv4Addr) -> bool, second: Option<Ipv4Addr>) -> Option<Self> {
         host.facts.nics.iter().find_map(|nic| {
-            let mut usable = nic.all_addresses().filter(|(_, is_leased)| host.is_witness || !is_leased);
-            let (address, is_leased) = usable.find(|(address, _)| is_wanted(address.ip))?;
-            Some(Self { is_leased, ..Self::on(nic, address, second.filter(|second| *second != address.ip)) })
+            let mut usable = nic.all_addresses().filter(|it| host.is_witness || !it.is_leased);
+            let Assigned { address, is_leased } = usable.find(|it| is_wanted(it.address.ip))?;
+            let second = second.filter(|second| *second != address.ip);
+            Some(Self { is_leased, ..Self::on(nic, address, second) })
         })
     }
 }
@@ -141,7 +155,7 @@ pub fn links(survey: &Survey, network: Option<&str>) -> Result<Vec<Links>> {
     }
 
     for (at, host) in survey.hosts.iter().enumerate().filter(|(_, host)| host.is_witness) {
-        all[at].is_altnet = routes::is_altnet(survey, &all, (host, &all[at]));
+        all[at].is_altnet = routes::is_altnet(survey, &all, host, &all[at]);
     }
     // Its /etc/hosts may lack the storage addresses.
     require!(!all[0].is_altnet, "this host is a witness: run this on a host with a disk");
@@ -203,7 +217,8 @@ fn find_nic<'a>(host: &'a Host, name: &str) -> Result<&'a Nic> {
     nic.with_context(|| format!("has no NIC {name}, only {}: name one with --network", names.join(", ")))
 }
 
-/// The links of a host that is in cluster.conf already. A named one gets an address of ours back on `nic`.
+/// The links of a host that is in cluster.conf already. `None`: it is not. A host on the command line that has lost an
+/// address in [`OWN_SUBNET`] gets it back on `nic`.
 fn configured(survey: &Survey, host: &Host, nic: Option<&str>) -> Result<Option<Links>> {
     if host.is_new {
         return Ok(None);

@@ -1,4 +1,5 @@
-//! The steps that are missing. A dry run prints the same list that `--write` carries out.
+//! A [`Plan`] is the list of steps that a command still has to run on the hosts, with its warnings and notes. A dry run prints
+//! the same list that `--write` carries out.
 
 use std::io::Write;
 
@@ -20,6 +21,7 @@ type LateArgument = Box<dyn Fn() -> Result<String>>;
 struct Step {
     host: String,
     shell: Shell,
+    /// The step's description for the administrator.
     what: String,
     /// A function of `host.sh`, or a program, and its arguments.
     call: Vec<String>,
@@ -31,17 +33,18 @@ pub struct Plan {
     steps: Vec<Step>,
     /// The text of cluster.conf after the last step, if it changes.
     conf: Option<String>,
-    /// What the steps take away. It is said before the first one.
+    /// Warnings about what the steps cost or leave unprotected. They are printed before the first step.
     pub losses: Vec<String>,
-    /// What the administrator has to change at the beginning of an outage. Only `--write` is refused for it.
+    /// What the administrator has to do first, such as to shut guests down. `--write` is refused until then, a dry run is not.
     pub obstacles: Vec<String>,
     /// What the administrator should know at the end.
     pub notes: Vec<String>,
-    /// Another host on which a cluster-setup has its turn.
+    /// Another host on which a cluster-setup is adding machines or disks, see [`crate::turn`].
     pub busy_host: Option<String>,
 }
 
 impl Plan {
+    /// Adds a step on `host`. `what` describes it, and `call` is the function or program to run, with its arguments.
     pub fn step(&mut self, host: &Host, what: impl Into<String>, call: &[&str]) {
         let call = call.iter().map(|&word| word.to_owned()).collect();
         self.steps.push(Step {
@@ -72,7 +75,8 @@ impl Plan {
         self.step(host, what, &["update_conf"]);
         self.add_late(move || {
             let text = Shell::Local.call(&["print_conf"])?;
-            let mut xml = next_version(&Conf::parse("cluster.conf", &text)?)?;
+            let conf = Conf::parse("cluster.conf", &text)?;
+            let mut xml = next_version(&conf)?;
             edit(&mut xml)?;
             Ok(xml.0)
         });
@@ -135,7 +139,8 @@ impl Plan {
             print(json!({"note": loss}), loss)?;
         }
 
-        for step @ Step { host, what, .. } in &self.steps {
+        for step in &self.steps {
+            let Step { host, what, .. } = step;
             print(json!({"host": host, "step": what}), &format!("{host}: {what}"))?;
             if write {
                 let output = step
@@ -158,22 +163,29 @@ impl Plan {
             let note = format!("Before --write: {obstacle}");
             print(json!({"note": note}), &note)?;
         }
-        let end = match (self.steps.is_empty(), write) {
-            (true, _) => "There is nothing to do.",
-            (false, true) => "Done.",
-            (false, false) => "Nothing was changed. Add --write to do it.",
+        let end = if self.steps.is_empty() {
+            "There is nothing to do."
+        } else if write {
+            "Done."
+        } else {
+            "Nothing was changed. Add --write to do it."
         };
         print(json!({"changed": write && !self.steps.is_empty()}), end)
     }
 }
 
+/// The text of `conf` with the next `config_version`.
 pub fn next_version(conf: &Conf) -> Result<Xml> {
     Ok(Xml(with_version(&conf.text, conf.version.saturating_add(1))?))
 }
 
 impl Step {
     fn run(&self) -> Result<String> {
-        let late = self.late.as_ref().map(|late| late()).transpose()?;
-        self.shell.call(&[&self.call, late.as_slice()].concat())
+        let mut call = self.call.clone();
+        if let Some(late) = &self.late {
+            let argument = late()?;
+            call.push(argument);
+        }
+        self.shell.call(&call)
     }
 }

@@ -1,5 +1,6 @@
-//! The way between a witness and the hosts. A witness that they reach over their second network talks to their second
-//! addresses: `altnet` in cluster.conf. So its vote does not depend on the storage network, which may be one cable.
+//! Chooses the network over which a witness talks to the hosts. If the hosts reach the witness over their second network, it
+//! talks to their second addresses, which is `altnet` in cluster.conf. Its vote then does not depend on the storage
+//! network, which may be one cable.
 
 use std::net::Ipv4Addr;
 
@@ -10,7 +11,8 @@ use crate::network::Links;
 use crate::plan::Plan;
 use crate::survey::{Host, Survey};
 
-/// The host's address on its way to the witness, unless the witness has a NIC on the storage network or two links.
+/// The source address of the host's packets to the witness. `None` if that does not matter, because the witness has a NIC on
+/// the storage network or two links, or if it cannot be found out.
 fn source(host: &Host, links: &Links, witness: &Links) -> Option<Ipv4Addr> {
     if host.is_witness || witness.second.is_some() || links.address.has(witness.address.ip) {
         return None;
@@ -24,21 +26,26 @@ fn source(host: &Host, links: &Links, witness: &Links) -> Option<Ipv4Addr> {
     answer.trim().parse().ok()
 }
 
-/// `all` has the links of the survey's hosts. A member changes only if it is named, or if a new node has to reach it.
-pub fn is_altnet(survey: &Survey, all: &[Links], (witness, own): (&Host, &Links)) -> bool {
-    if !witness.is_new && survey.conf.as_ref().is_some_and(|conf| is_marked(conf, witness)) {
+/// Whether the witness, whose links are `own`, is to have `altnet`. `all` has the links of the survey's hosts. A witness that
+/// is a member already changes only if it is on the command line, or if a new node has to reach it.
+pub fn is_altnet(survey: &Survey, all: &[Links], witness: &Host, own: &Links) -> bool {
+    if !witness.is_new && survey.conf.as_ref().is_some_and(|conf| has_altnet(conf, witness)) {
         return true;
     }
     let hosts = || survey.hosts.iter().zip(all).filter(|(host, _)| !host.is_witness);
     let reaches = |second: Ipv4Addr| {
         own.address.has(second) || witness.shell.call(&["answers", &second.to_string(), "-w", "3"]).is_ok()
     };
-    (witness.is_named || hosts().any(|(host, _)| host.is_new))
-        && hosts().any(|(host, links)| links.second.is_some() && source(host, links, own) == links.second)
-        && hosts().filter_map(|(_, links)| links.second).all(reaches)
+    let may_change = witness.is_named || hosts().any(|(host, _)| host.is_new);
+    if !may_change {
+        return false;
+    }
+    let is_reached_over_second =
+        hosts().any(|(host, links)| links.second.is_some() && source(host, links, own) == links.second);
+    is_reached_over_second && hosts().filter_map(|(_, links)| links.second).all(reaches)
 }
 
-fn is_marked(conf: &Conf, witness: &Host) -> bool {
+fn has_altnet(conf: &Conf, witness: &Host) -> bool {
     conf.find(&witness.name).is_ok_and(|node| node.altnet)
 }
 
@@ -48,12 +55,13 @@ pub fn move_members(plan: &mut Plan, hosts: &[(&Host, &Links)], conf: &mut Conf)
     let port = conf.port.to_string();
     let (local, _) = hosts[0];
     for member @ (witness, _) in members().filter(|(_, links)| links.is_altnet) {
-        if is_marked(conf, witness) {
+        if has_altnet(conf, witness) {
             continue;
         }
         let others = members().filter(|(host, _)| !host.is_witness);
         for ((host, own), (other, theirs)) in others.flat_map(|host| [(host, member), (member, host)]) {
-            let [from, to] = [own.toward(theirs), theirs.toward(own)].map(|ip| ip.to_string());
+            let from = own.toward(theirs).to_string();
+            let to = theirs.toward(own).to_string();
             plan.step(host, format!("try the way to {} at {to}", other.name), &["try_member", &from, &to, &port]);
         }
         let name = &witness.name;
@@ -62,12 +70,13 @@ pub fn move_members(plan: &mut Plan, hosts: &[(&Host, &Links)], conf: &mut Conf)
     Ok(())
 }
 
-/// On such a witness, points the names of new hosts at their second addresses, so that ssh reaches them.
+/// On a witness with `altnet`, points the names of new hosts at their second addresses, so that ssh reaches them.
 pub fn follow_with_names(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
     for (witness, _) in hosts.iter().filter(|(_, links)| links.is_altnet) {
         for (host, links) in hosts.iter().filter(|(host, _)| host.is_new || !witness.facts.has_conf) {
             let Some(second) = links.second else { continue };
-            let [from, to] = [links.address.ip, second].map(|ip| ip.to_string());
+            let from = links.address.ip.to_string();
+            let to = second.to_string();
             plan.step(
                 witness,
                 format!("reach {} at {to} instead, in /etc/hosts", host.name),
@@ -77,20 +86,21 @@ pub fn follow_with_names(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
     }
 }
 
-/// Says what keeps a named witness at the storage addresses, although the way to it is another.
+/// Adds a note for each witness on the command line that lacks `altnet`, although a host reaches it from another address than
+/// its storage address. The note says what to change.
 pub fn plan(plan: &mut Plan, hosts: &[(&Host, &Links)], is_without_watchdog: bool) {
     let keep = if is_without_watchdog { " --no-watchdog" } else { "" };
     for (witness, own) in hosts.iter().filter(|(host, links)| host.is_witness && host.is_named && !links.is_altnet) {
         let name = &witness.name;
         for (host, links) in hosts {
             let Some(from) = source(host, links, own).filter(|from| *from != links.address.ip) else { continue };
-            let cure = if links.second == Some(from) {
+            let remedy = if links.second == Some(from) {
                 format!("let {name} reach {from}")
             } else {
                 format!("make {from} static, and the host's altname")
             };
             plan.notes.push(format!(
-                "The vote of {name} depends on the storage address of {}, which may go with its link: {cure}. Then type: \
+                "The vote of {name} depends on the storage address of {}, which may go with its link: {remedy}. Then type: \
                  cluster-setup add --write{keep} --witness {name}",
                 host.name
             ));

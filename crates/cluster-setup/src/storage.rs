@@ -1,4 +1,5 @@
-//! Plans the exports and the volume group.
+//! Plans how new disks become the cluster's storage: each gets an address and a line in its host's /etc/cluster/exports, and
+//! is then added to the clustered volume group. An address has the form of AoE, `eSHELF.SLOT`, also with NVMe/TCP.
 
 use std::collections::BTreeMap;
 
@@ -43,14 +44,15 @@ const EXTENT: u64 = 4 << 20;
 /// md and others keep their signatures in this last part of a disk. No guest may write there, or udev would believe it.
 const TAIL: u64 = 1 << 20;
 
-/// The head of a new physical volume. It is chosen so that the extents end before the tail.
+/// The bytes in front of the extents of a new physical volume. They are chosen so that the extents end before [`TAIL`].
 fn head(bytes: u64) -> u64 {
     let (usual, other) = if bytes >= LARGE_DISK { (LARGE_HEAD, LARGE_HEAD - TAIL) } else { (HEAD, EXTENT) };
     if bytes.saturating_sub(usual) % EXTENT < TAIL { other } else { usual }
 }
 
+/// The best of a disk's links in /dev/disk.
 fn stable_name(links: &[String]) -> Option<&String> {
-    // That link names what is on the disk, and only while lvm2 is installed.
+    // The link `lvm-pv-uuid` names what is on the disk, and only while lvm2 is installed.
     let plain = || links.iter().filter(|link| !link.contains([' ', '"', '\\']) && !link.contains("/lvm-pv-uuid-"));
     STABLE_LINKS.iter().find_map(|kind| plain().filter(|link| link.starts_with(&format!("/dev/disk/{kind}"))).min())
 }
@@ -73,7 +75,8 @@ pub fn export(plan: &mut Plan, hosts: &[(&Host, &Links)], network: Option<&str>)
 
     let nics_of = |host: &Host| host.facts.exports().next().map(|(_, nics)| nics.to_owned());
     // A cluster that was made by hand may have AoE on other NICs than its names.
-    let hand_made = nics_of(hosts[0].0).filter(|nics| *nics != hosts[0].1.nic);
+    let (local, local_links) = hosts[0];
+    let hand_made = nics_of(local).filter(|nics| *nics != local_links.nic);
     for (host, links) in hosts {
         let usual = hand_made.as_deref().map_or(links.nic.as_str(), |nics| network.unwrap_or(nics));
         // With a new mainboard the NIC may have another name.
@@ -157,20 +160,25 @@ pub fn fill_group(plan: &mut Plan, survey: &Survey, exports: &Exports, wanted: O
     for host in survey.xen_hosts() {
         let is_foreign = |is_clustered: bool| !is_clustered || survey.conf.is_none();
         let clashes = host.facts.groups.iter().any(|group| group.vg_name == name && is_foreign(group.is_clustered()));
-        let cure = if clustered.contains(&name) {
+        let remedy = if clustered.contains(&name) {
             format!("vgrename {name} NEW there, and in its fstab and GRUB if they name it")
         } else {
             "choose another name with --vg, or name that group's disks to have them taken over".into()
         };
         let is_taken = taken.is_some() && host.id == survey.local().id;
-        require!(!clashes || is_taken, "{}: has a volume group {name} of its own: {cure}", host.name);
+        require!(!clashes || is_taken, "{}: has a volume group {name} of its own: {remedy}", host.name);
 
-        let list = |own: bool| {
-            let found = exports.iter().filter(|(_, owner)| (**owner == host.name) == own);
-            found.map(|(address, _)| address.as_str()).collect::<Vec<_>>().join(" ")
-        };
-        let own = list(true);
-        let others = list(false);
+        let mut own = Vec::new();
+        let mut others = Vec::new();
+        for (address, owner) in exports {
+            if *owner == host.name {
+                own.push(address.as_str());
+            } else {
+                others.push(address.as_str());
+            }
+        }
+        let own = own.join(" ");
+        let others = others.join(" ");
         let what = if others.is_empty() { format!("serves {own}") } else { format!("sees {others}") };
         plan.step(host, format!("wait until it {what}"), &["await_disks", &own, &others]);
     }

@@ -1,4 +1,5 @@
-//! Looks at the members and at the hosts of the command line, and refuses hosts that cannot join. It changes nothing.
+//! Collects the facts from which a command makes its plan: it visits the members and the hosts of the command line, over
+//! ssh. It refuses hosts that cannot join, and changes nothing.
 
 use anyhow::{Context, Result, anyhow};
 use cluster_conf::conf::KEY;
@@ -61,8 +62,9 @@ pub struct Survey {
     pub pvs: Vec<Pv>,
     /// For `create`: the group of `--vg`, which this host's disks may hold already.
     pub own_group: Option<String>,
-    /// For `replace`: the node whose place the new one takes at once, and whether its fence devices go.
+    /// For `replace`: the node whose place the new one takes at once.
     pub replaced: Option<ClusterNode>,
+    /// For `replace`: the new machine does not get the old node's fence devices.
     pub drops_devices: bool,
     /// For `replace`: the node that stays, but runs on another machine now, so that its fence devices go.
     pub moved: Option<ClusterNode>,
@@ -169,8 +171,9 @@ impl Survey {
             }
         }
         require!(!self.local().is_witness, "this host is a witness: run this on a host with a disk");
+        let has_other_members = !is_new_cluster && !self.local().is_alone;
         require!(
-            witness.is_none() || self.xen_hosts().count() > 1 || !is_new_cluster && !self.local().is_alone,
+            witness.is_none() || self.xen_hosts().count() > 1 || has_other_members,
             "a single host would stop whenever its witness is down: leave out --witness, \
              and add it with the second host"
         );
@@ -251,6 +254,7 @@ impl Survey {
         Ok(host)
     }
 
+    /// Reads the facts of the host behind `shell`, and adds that host to the survey.
     fn visit(&mut self, shell: Shell) -> Result<&mut Host> {
         if let Shell::Ssh(target) = &shell {
             log(format_args!("looking at {target}"));
@@ -283,7 +287,9 @@ impl Survey {
 
 /// Refuses a host that belongs to another cluster, or lacks something. `key` is the hash of this host's key.
 fn check_fit(Host { facts, is_new, is_witness, .. }: &Host, key: &str) -> Result<()> {
-    let is_foreign = !facts.key.is_empty() && facts.key != key || *is_new && (facts.has_conf || facts.has_log);
+    let has_other_key = !facts.key.is_empty() && facts.key != key;
+    let was_in_a_cluster = facts.has_conf || facts.has_log;
+    let is_foreign = has_other_key || (*is_new && was_in_a_cluster);
     require!(
         !is_foreign,
         "is or was in another cluster. If that cluster is not needed, type on that host: systemctl stop \

@@ -1,6 +1,6 @@
-//! `create --vg`: makes this host's own volume group the cluster's, in place.
+//! `cluster-setup create --vg`: turns this host's existing volume group into the cluster's group, in place and with its volumes.
 //!
-//! One write of the metadata decides. Before it, lvm2 and xl can start the guests, and after it the cluster can.
+//! One write of the metadata makes the change. Before it, lvm2 and xl can start the guests, and after it the cluster can.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +13,7 @@ use crate::require;
 use crate::storage::{Export, Exports};
 use crate::survey::{Survey, ask};
 
+/// The group, as the shell function `group_facts` reports it.
 #[derive(Deserialize)]
 struct Group {
     /// The real paths of its disks, or `[unknown]`.
@@ -21,14 +22,16 @@ struct Group {
     volumes: Vec<Volume>,
     /// A sentence for each use of a volume by the host itself, and for each part or setting that vg-tool cannot work with.
     uses: Vec<String>,
+    /// It holds the host's root file system.
     has_root: bool,
 }
 
+/// The name of the group that is still to be taken over, if there is one.
 fn local_group(survey: &Survey) -> Option<&str> {
     survey.disks_of_own_group().find(|disk| disk.is_local).map(|disk| disk.group.as_str())
 }
 
-/// Names all that stands in the way, now or when a second host comes.
+/// Refuses a group that cannot be taken over. Notes what the administrator must do first, and which volumes will get no mirror.
 pub fn check(plan: &mut Plan, survey: &Survey) -> Result<()> {
     let Some(name) = local_group(survey) else { return Ok(()) };
     let host = survey.local();
@@ -49,12 +52,14 @@ pub fn check(plan: &mut Plan, survey: &Survey) -> Result<()> {
     plan.obstacles.extend(group.uses);
     let mut seen = BTreeSet::new();
     let mut linear = 0;
-    for volume @ Volume { lv_full_name, segtype, .. } in &group.volumes {
+    for volume in &group.volumes {
+        let Volume { lv_full_name, segtype, .. } = volume;
+        // A volume is listed once for each of its segments.
         let is_first = seen.insert((lv_full_name, segtype));
         if !is_first || segtype == "thin-pool" {
             continue;
         }
-        match volume.against_mirror() {
+        match volume.why_no_mirror() {
             Some(why) => plan.notes.push(format!("{lv_full_name} will get no mirror, because it {why}.")),
             None => linear += 1,
         }

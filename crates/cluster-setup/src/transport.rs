@@ -1,4 +1,5 @@
-//! Plans which transport carries the disks, for new hosts and for a running cluster.
+//! Plans the protocol over which the hosts share their disks, AoE or NVMe/TCP. It sets that up on new hosts, and converts a
+//! running cluster from one to the other.
 
 use anyhow::{Context, Result};
 

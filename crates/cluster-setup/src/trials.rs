@@ -1,4 +1,5 @@
-//! Plans the trials between each two hosts, and keeps guests away from the storage network.
+//! Plans the *trials*, which test the network between each two hosts: full-size packets, jumbo frames, and the cluster's
+//! ports. It also plans the *guard*, a packet filter that keeps guests away from the disks and from the nodes' addresses.
 
 use anyhow::{Context, Result};
 
@@ -8,7 +9,7 @@ use crate::plan::Plan;
 use crate::require;
 use crate::survey::Host;
 
-/// Tries the ways to and from the new hosts, before any of them has a key or a configuration. `port` is the cluster's.
+/// Tests the paths to and from the new hosts, before any of them has a key or a configuration. `port` is the cluster's.
 pub fn before_joining(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, transport: Transport) {
     let tries_jumbo = may_try_jumbo(hosts);
     for (host, own) in hosts {
@@ -22,7 +23,9 @@ pub fn before_joining(plan: &mut Plan, hosts: &[(&Host, &Links)], port: u16, tra
             let mtu = own.mtu.min(theirs.mtu).min(if tries_jumbo { 1500 } else { u32::MAX });
             let mtu = if own.is_altnet || theirs.is_altnet { "-".to_owned() } else { mtu.to_string() };
             call.push(format!("{} {} {mtu} {ports}", own.toward(theirs), theirs.toward(own)));
-            if let Some((from, to)) = own.second.zip(theirs.second) {
+            if let Some(from) = own.second
+                && let Some(to) = theirs.second
+            {
                 call.push(format!("{from} {to} - {port}"));
             }
             names.push(other.name.as_str());
@@ -59,7 +62,7 @@ fn try_jumbo(plan: &mut Plan, hosts: &[(&Host, &Links)]) {
 
 /// A single host has nobody to try jumbo frames with, so it does that when others come.
 fn has_no_mtu_yet(host: &Host, links: &Links) -> bool {
-    host.is_new || host.is_alone && host.shell.call(&["has_no_mtu", &links.nic]).is_ok()
+    host.is_new || (host.is_alone && host.shell.call(&["has_no_mtu", &links.nic]).is_ok())
 }
 
 /// Whether all members have jumbo frames, and the NICs of all new hosts are ours to configure.
@@ -96,15 +99,19 @@ pub fn guard(plan: &mut Plan, hosts: &[(&Host, &Links)]) -> Result<()> {
             "{}: xenbr0 is no Linux bridge, so its guests cannot be kept off the storage network: name another NIC",
             host.name
         );
-        is_shared |= host.facts.has_guard && !host.facts.is_storage_apart || !bridges.is_empty();
+        let guards_storage = host.facts.has_guard && !host.facts.is_storage_apart;
+        if guards_storage || !bridges.is_empty() {
+            is_shared = true;
+        }
     }
 
     // The guests of a member without the guard will come to the new hosts too.
     let is_unguarded = xen().any(|(host, _)| host.facts.has_conf && !host.facts.has_guard);
-    for (host, _) in xen().filter(|(host, _)| !host.facts.has_guard || is_shared && host.facts.is_storage_apart) {
+    for (host, _) in xen().filter(|(host, _)| !host.facts.has_guard || (is_shared && host.facts.is_storage_apart)) {
         let Host { name, facts, .. } = host;
+        let may_stay_unguarded = !is_shared && (is_unguarded || !facts.can_guard);
         // A member's guests may use AoE on purpose, or route for a node.
-        if facts.has_conf || !is_shared && (is_unguarded || !facts.can_guard) {
+        if facts.has_conf || may_stay_unguarded {
             let (danger, line) =
                 if is_shared { ("reach all disks", "") } else { ("take a node's address", "storage apart") };
             plan.notes.push(format!(

@@ -12,17 +12,17 @@ use nix::fcntl::{Flock, FlockArg};
 /// `is_busy` in `host.sh` tries this file.
 const FILE: &str = "/run/cluster-setup.turn";
 
-/// The turn lasts until the result is dropped. `None`: this is not root, which the survey says next.
+/// Takes this host's lock, the *turn*, until the result is dropped. `None`: the file cannot be opened, because the
+/// user is not root. The survey reports that next.
 pub fn take() -> Result<Option<Flock<File>>> {
     let Ok(file) = nines_sys::file::open_lock(FILE.as_ref()) else { return Ok(None) };
-    let lock = Flock::lock(file, FlockArg::LockExclusiveNonblock).ok();
-    if lock.is_none() {
-        return Err(busy("this host"));
+    match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
+        Ok(lock) => Ok(Some(lock)),
+        Err(_) => Err(busy("this host")),
     }
-    Ok(lock)
 }
 
-/// Refuses if another command has its turn on that host.
+/// Fails if there is a `host`, on which another command holds that lock.
 pub fn refuse_beside(host: Option<&str>) -> Result<()> {
     match host {
         Some(host) => Err(busy(host)),

@@ -22,6 +22,7 @@ const LAST_ID: &str = "<!-- cluster-setup has given out the ids up to ";
 /// The way from the root to an element: tags, each with the value of its attribute `name`, if that matters.
 type Path<'a> = &'a [(&'a str, Option<&'a str>)];
 
+/// The text of a cluster.conf.
 #[derive(Debug, Clone)]
 pub struct Xml(pub String);
 
@@ -31,12 +32,13 @@ impl Xml {
         Self(format!("<cluster name=\"{cluster}\" config_version=\"1\">\n  {daemon}\n  <clusternodes/>\n</cluster>\n"))
     }
 
-    /// The highest id that a node has had. A comment keeps it, because a retired host may still use the addresses that
-    /// follow from its id.
+    /// The highest id that a node has had, and its place in `text`. A comment keeps that id, because a retired host may still
+    /// use the addresses that follow from it.
     pub fn last_id(text: &str) -> Option<(u64, Range<usize>)> {
         let start = text.find(LAST_ID)? + LAST_ID.len();
         let end = start + text[start..].find(' ')?;
-        Some((text[start..end].parse().ok()?, start..end))
+        let id = text[start..end].parse().ok()?;
+        Some((id, start..end))
     }
 
     fn note_id(&mut self, id: u64) -> Result<()> {
@@ -139,7 +141,10 @@ impl Xml {
     pub fn set_device(&mut self, node: &str, name: &str, attributes: &[(&str, &str)]) -> Result<()> {
         let former = self.counting_method(node, name)?;
         self.set(&[("fencedevices", None), ("fencedevice", Some(name))], attributes)?;
-        if let Some((former, present)) = former.zip(self.counting_method(node, name)?) {
+        let present = self.counting_method(node, name)?;
+        if let Some(former) = former
+            && let Some(present) = present
+        {
             if present.fingerprint() != former.fingerprint() {
                 self.0 = with_unproven(&self.0, node, &present)?;
             }
@@ -153,7 +158,7 @@ impl Xml {
         )
     }
 
-    /// The node's method that counts, and has this device.
+    /// The node's method with this device, if fencing uses that method. One that waits for its trial does not count.
     fn counting_method(&self, node: &str, device: &str) -> Result<Option<Method>> {
         let conf = Conf::parse("the new cluster.conf", &self.0)?;
         let mut methods = conf.nodes.into_iter().filter(|it| it.name == node).flat_map(|it| it.methods);

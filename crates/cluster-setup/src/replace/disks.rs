@@ -1,4 +1,5 @@
-//! Which disks go, and the steps that bring their data to the new ones. `replace.sh` carries those out.
+//! The disks' part of `cluster-setup replace`: finds out which old disks leave their volume group, and plans the steps that
+//! move or rebuild their data on the new disks. `replace.sh` carries those steps out.
 
 use std::collections::BTreeSet;
 
@@ -17,9 +18,9 @@ use crate::survey::{Host, Survey, ask};
 
 /// The disks that leave their group.
 #[derive(Default)]
-pub struct Parting {
+pub struct OldDisks {
     pvs: Vec<Pv>,
-    /// Their addresses in the table of their host. An interrupted run may have left only these.
+    /// Their AoE addresses in their host's /etc/cluster/exports. An interrupted run may have left only these.
     exports: Vec<String>,
     /// The ids of the disks that go, also of those in the other groups.
     pub ids: Vec<String>,
@@ -27,8 +28,9 @@ pub struct Parting {
     pub other_groups: BTreeSet<String>,
 }
 
-impl Parting {
-    /// All disks of the node `old`, if its machine goes. Otherwise the named one, or else all that it has lost.
+impl OldDisks {
+    /// Finds the disks that go. If the machine of the node `old` is replaced, these are all its disks. Otherwise it is the
+    /// disk on the command line, or else all dead disks of that node.
     pub fn find(survey: &Survey, old: &str, args: &Replacement, records: &Records) -> Result<Self> {
         let new = survey.named();
         let running = survey.leaver();
@@ -40,28 +42,40 @@ impl Parting {
         // Only its own host can tell a dead disk from a dead link.
         let all =
             if new.facts.has_joined && !machine_goes { ask(&new.shell, &["pv_facts"])? } else { survey.pvs.clone() };
-        let named = args.old.disks.first().map(|disk| id_of(new, disk)).transpose()?;
+        let named = match args.old.disks.first() {
+            Some(disk) => Some(id_of(new, disk)?),
+            None => None,
+        };
         let is_named = |id: &str| named.as_ref().is_some_and(|named| id.starts_with(named));
         let is_lost = |pv: &Pv| (pv.is_missing() || records.has_failed(&pv.id)) && records.may_have(old, &pv.id);
         let exported = match running {
             Some(host) => host.shell.call(&["exported_ids"])?,
             None => String::new(),
         };
-        let is_of_old = |pv: &Pv| records.host_of(&pv.id).map_or_else(|| exported.contains(&pv.id), |host| host == old);
-        let is_left = |pv: &Pv| machine_goes && is_of_old(pv) || records.left_by(&pv.id) == Some(old) && is_remote(pv);
+        let is_of_old = |pv: &Pv| match records.host_of(&pv.id) {
+            Some(host) => host == old,
+            None => exported.contains(&pv.id),
+        };
+        // Whether the disk stays behind in the old machine, in this replacement or from an earlier one.
+        let is_left = |pv: &Pv| {
+            let was_left_earlier = records.left_by(&pv.id) == Some(old) && is_remote(pv);
+            (machine_goes && is_of_old(pv)) || was_left_earlier
+        };
         let is_meant = |pv: &&Pv| if named.is_some() { is_named(&pv.id) } else { is_lost(pv) || is_left(pv) };
         let meant = all.iter().filter(is_meant).filter(|pv| new.disks.iter().all(|disk| disk.id != pv.id));
         let (pvs, others): (Vec<Pv>, Vec<Pv>) =
             meant.cloned().partition(|pv| args.vg.as_ref().is_none_or(|vg| *vg == pv.group));
 
-        let is_parting = |id: &str| is_named(id) || pvs.iter().any(|pv| pv.id == id);
+        let is_going = |id: &str| is_named(id) || pvs.iter().any(|pv| pv.id == id);
         let labels = running.unwrap_or(new).facts.labels();
-        let exports: Vec<_> = labels.filter(|(_, id)| is_parting(id)).map(|(it, _)| it.to_owned()).collect();
+        let exports: Vec<_> = labels.filter(|(_, id)| is_going(id)).map(|(it, _)| it.to_owned()).collect();
 
         let is_first_run = new.disks.iter().all(|disk| disk.group.is_empty());
         let is_new_machine = !new.facts.has_joined || new.disks.iter().all(|disk| !disk.address.is_empty());
+        let has_found_disk = !pvs.is_empty() || !exports.is_empty();
+        let may_find_none = !is_first_run || (named.is_none() && is_new_machine);
         require!(
-            !pvs.is_empty() || !exports.is_empty() || !is_first_run || named.is_none() && is_new_machine,
+            has_found_disk || may_find_none,
             "{old} has no such disk, or no dead one. This lists them: vg-tool pvs -o +pv_host,pv_uuid"
         );
         for pv in &pvs {
@@ -95,11 +109,11 @@ impl Parting {
         losses::check(survey, old, &at_stake, &all, records)?;
 
         let ids: Vec<_> = at_stake.iter().map(|pv| pv.id.clone()).collect();
-        let parting = Self { pvs, exports, ids, other_groups: others.into_iter().map(|pv| pv.group).collect() };
+        let old_disks = Self { pvs, exports, ids, other_groups: others.into_iter().map(|pv| pv.group).collect() };
         if is_first_run {
-            parting.check_room(new)?;
+            old_disks.check_room(new)?;
         }
-        Ok(parting)
+        Ok(old_disks)
     }
 
     pub fn group(&self) -> Option<&str> {
@@ -113,20 +127,25 @@ impl Parting {
         dead.map(|(address, _)| address.to_owned()).filter(|address| self.exports.contains(address)).collect()
     }
 
-    /// The bytes that the data needs, and those that the new disks hold behind a `head` of this size.
-    fn room(&self, new: &Host, head: u64) -> (u64, u64) {
-        let extent = self.pvs.first().map_or(1, |pv| pv.extent.max(1));
-        let room = new.disks.iter().map(|disk| disk.bytes.saturating_sub(head) / extent * extent).sum();
-        (self.pvs.iter().map(|pv| pv.used).sum(), room)
+    /// The bytes that the data needs.
+    fn needed_bytes(&self) -> u64 {
+        self.pvs.iter().map(|pv| pv.used).sum()
     }
 
+    /// The bytes that the new disks hold, if LVM keeps `head` bytes in front of the extents.
+    fn capacity(&self, new: &Host, head: u64) -> u64 {
+        let extent = self.pvs.first().map_or(1, |pv| pv.extent.max(1));
+        new.disks.iter().map(|disk| disk.bytes.saturating_sub(head) / extent * extent).sum()
+    }
+
+    /// Whether the data would not fit beside a large metadata area.
     pub fn needs_all_room(&self, new: &Host) -> bool {
-        let (needed, room) = self.room(new, LARGE_HEAD);
-        room < needed
+        self.capacity(new, LARGE_HEAD) < self.needed_bytes()
     }
 
     fn check_room(&self, new: &Host) -> Result<()> {
-        let (needed, room) = self.room(new, HEAD);
+        let needed = self.needed_bytes();
+        let room = self.capacity(new, HEAD);
         require!(
             room >= needed,
             "the data needs {} MiB, and the new disk holds {}: take a larger one, or name a second one after a comma",
@@ -136,6 +155,7 @@ impl Parting {
         Ok(())
     }
 
+    /// Plans to move the data off the disks that work, to rebuild the copies of those that have failed, and to remove both.
     pub fn plan(&self, plan: &mut Plan, survey: &Survey, records: &Records) {
         let new = survey.named();
         let group = self.group().unwrap_or_default();
@@ -156,12 +176,16 @@ impl Parting {
         // One at a time, so that the guests keep most of their disks' speed.
         for (volume, number) in volumes.iter().zip(1..) {
             let what = format!("rebuild the copy of {volume}, {number} of {}", volumes.len());
-            let running = |(domain, host)| Some((domain, survey.hosts.iter().find(|it| Some(&*it.name) == host)?));
-            match records.guest_with_half(volume).and_then(running) {
-                Some((domain, host)) => plan.step(host, what, &["rebuild_half", volume, &ids, domain]),
+            let Some(guest) = records.guest_with_half(volume) else {
+                plan.step(new, what, &["rebuild", volume, &ids, &targets, &missing]);
+                continue;
+            };
+            let domain = guest.domain;
+            match survey.hosts.iter().find(|it| Some(it.name.as_str()) == guest.host) {
+                Some(host) => plan.step(host, what, &["rebuild_half", volume, &ids, domain]),
                 None => plan.step(new, what, &["rebuild", volume, &ids, &targets, &missing]),
             }
-            if let Some((domain, None)) = records.guest_with_half(volume) {
+            if guest.host.is_none() {
                 plan.notes.push(format!("{domain} has only one copy until it runs again, and resyncs {volume}."));
             }
         }
@@ -189,10 +213,11 @@ fn is_remote(pv: &Pv) -> bool {
 /// Whether an earlier replacement has emptied this disk, and may have had to leave it in its group.
 fn is_spent(survey: &Survey, id: &str, records: &Records) -> bool {
     let is_exported = survey.hosts.iter().flat_map(|host| host.facts.labels()).any(|(_, label)| label == id);
-    records.host_of(id).is_some_and(|host| records.state_of(host).is_none()) || records.has_failed(id) && !is_exported
+    let is_of_former_node = records.host_of(id).is_some_and(|host| records.state_of(host).is_none());
+    is_of_former_node || (records.has_failed(id) && !is_exported)
 }
 
-/// The first letters of the id of a disk that is named by these, or by its path.
+/// The id of a disk, or the start of it. `disk` is from the command line: a path, or the start of an id.
 fn id_of(host: &Host, disk: &str) -> Result<String> {
     let id = if disk.starts_with('/') { host.shell.call(&["id_of", disk])?.trim().to_owned() } else { disk.to_owned() };
     let name = &host.name;

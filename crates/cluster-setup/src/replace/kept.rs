@@ -1,4 +1,5 @@
-//! What a new machine keeps of an old one: its data disks, and its fence devices.
+//! Decides what a new or reinstalled machine may keep of the old one: its data disks, and its fence devices. A disk must be
+//! the old node's own, and a fence device must still switch the right machine.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +13,7 @@ use super::records::Records;
 use crate::survey::Survey;
 use crate::{fencing, require};
 
+/// The usual reason why a machine does not get the old fence devices.
 pub const OTHER_MACHINE: &str = "they may switch another machine";
 
 /// For `add`: accepts the named disks with the cluster's data, if no node has them and nobody serves them.
@@ -52,7 +54,7 @@ pub fn disks(survey: &mut Survey, old: &str, records: &Records) -> Result<()> {
     Ok(())
 }
 
-/// The records know the copies on a disk by its address.
+/// Notes the former AoE address of each kept disk, because the cluster's records know the copies on a disk by that address.
 fn keep_addresses(Survey { hosts, pvs, .. }: &mut Survey, records: &Records) {
     for disk in hosts.iter_mut().flat_map(|host| &mut host.disks).filter(|disk| disk.is_kept()) {
         let mut volumes = pvs.iter().filter(|pv| pv.id == disk.id).flat_map(|pv| &pv.volumes);
@@ -62,13 +64,17 @@ fn keep_addresses(Survey { hosts, pvs, .. }: &mut Survey, records: &Records) {
 
 /// Why the named machine must not have the fence devices of `old`. `None`: it may, or there are none. A device that
 /// switches another machine would report success while this one runs.
-pub fn against_devices(survey: &Survey, old: &ClusterNode, records: &Records) -> Result<Option<String>> {
+pub fn why_no_devices(survey: &Survey, old: &ClusterNode, records: &Records) -> Result<Option<String>> {
     let new = survey.named();
     let mut devices = old.all_methods().flat_map(|method| &method.devices).chain(&old.unfence).peekable();
     if devices.peek().is_none() {
         return Ok(None);
     }
-    if new.name != old.name || !has_same_nics(&records.macs_of(&old.name), &new.shell.call(&["macs"])?) {
+    if new.name != old.name {
+        return Ok(Some(OTHER_MACHINE.into()));
+    }
+    let present_macs = new.shell.call(&["macs"])?;
+    if !has_same_nics(&records.macs_of(&old.name), &present_macs) {
         return Ok(Some(OTHER_MACHINE.into()));
     }
     // A switch's port stays off until the node has unfenced itself.
@@ -87,7 +93,7 @@ pub fn against_devices(survey: &Survey, old: &ClusterNode, records: &Records) ->
 
 /// Whether the named machine, which has the name of `node` but has never joined, must count as new for its fence devices.
 pub fn is_another_machine(survey: &Survey, node: &ClusterNode, records: &Records) -> Result<bool> {
-    let Some(why) = against_devices(survey, node, records)? else { return Ok(false) };
+    let Some(why) = why_no_devices(survey, node, records)? else { return Ok(false) };
     require!(
         !survey.named().facts.has_conf,
         "{0}: has a copy of cluster.conf, but cannot keep the fence devices of {0} ({why}). Type on that machine: \
@@ -101,9 +107,11 @@ pub fn is_another_machine(survey: &Survey, node: &ClusterNode, records: &Records
 pub fn moved_with_devices(survey: &Survey, name: &str, records: &Records) -> Result<Option<ClusterNode>> {
     let host = survey.named();
     let node = survey.conf.as_ref().and_then(|conf| conf.find(name).ok());
-    let Some(node) = node.filter(|node| node.name == host.name && !host.is_new && host.facts.has_log) else {
+    let Some(node) = node else { return Ok(None) };
+    let has_same_system = node.name == host.name && !host.is_new && host.facts.has_log;
+    if !has_same_system {
         return Ok(None);
-    };
+    }
     let has_device = node.all_methods().flat_map(|method| &method.devices).any(|device| !is_a_person(&device.agent));
     if !has_device {
         return Ok(None);
@@ -117,7 +125,7 @@ pub fn moved_with_devices(survey: &Survey, name: &str, records: &Records) -> Res
     Ok((is_doubted || reported.differs_from(&present)).then(|| node.clone()))
 }
 
-/// One NIC proves nothing, because it may have moved with the disk.
+/// Whether the machine has all the former NICs. One NIC proves nothing, because it may have moved with the disk.
 fn has_same_nics(former: &BTreeSet<String>, present: &str) -> bool {
     !former.is_empty() && lasting(former).iter().all(|mac| present.lines().any(|it| it == mac))
 }

@@ -1,4 +1,5 @@
-//! Refuses a replacement that would leave data behind. It names all such volumes at once, and gives none up by itself.
+//! Refuses a replacement that would lose data, because an old disk has the only good copy of a volume. The refusal names all
+//! such volumes at once, with the commands that give them up. This program never gives data up by itself.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +14,11 @@ use crate::require;
 use crate::shell::Shell;
 use crate::survey::{Survey, ask};
 
-/// `parting` are the disks of the node `old` that go, and `all` those of the cluster.
-pub fn check(survey: &Survey, old: &str, parting: &[&Pv], all: &[Pv], records: &Records) -> Result<()> {
-    let is_away = (survey.replaced.is_some() || survey.leaving.is_some()) && survey.leaver().is_none();
-    let (missing, readable): (Vec<&Pv>, Vec<&Pv>) = parting.iter().partition(|pv| pv.is_missing());
+/// `going` are the disks of the node `old` that go, and `all` those of the cluster.
+pub fn check(survey: &Survey, old: &str, going: &[&Pv], all: &[Pv], records: &Records) -> Result<()> {
+    let node_goes = survey.replaced.is_some() || survey.leaving.is_some();
+    let is_away = node_goes && survey.leaver().is_none();
+    let (missing, readable): (Vec<&Pv>, Vec<&Pv>) = going.iter().partition(|pv| pv.is_missing());
     if !missing.is_empty()
         && let Some(host) = survey.leaver()
     {
@@ -29,8 +31,8 @@ pub fn check(survey: &Survey, old: &str, parting: &[&Pv], all: &[Pv], records: &
     }
 
     let still_serves = is_away && !readable.is_empty();
-    let losses = Losses::of(if still_serves { parting } else { &missing }, all, records);
-    if still_serves || is_away && !losses.is_empty() {
+    let losses = Losses::of(if still_serves { going } else { &missing }, all, records);
+    if still_serves || (is_away && !losses.is_empty()) {
         let has = if losses.is_empty() { String::new() } else { format!(" Its disk has {}.", losses.named()) };
         require!(
             Shell::Ssh(old.into()).call(&["test", "-e", "/var/lib/cluster/identity"]).is_err(),
@@ -92,6 +94,7 @@ struct Losses {
 impl Losses {
     fn of(gone: &[&Pv], all: &[Pv], records: &Records) -> Self {
         let is_gone = |pv: &&Pv| gone.iter().any(|it| it.id == pv.id);
+        // Whether a volume or a leg is on a disk that is missing or goes.
         let is_out =
             |part: &String| all.iter().any(|pv| (pv.is_missing() || is_gone(&pv)) && pv.volumes.contains(part));
         let mut losses = Self::default();
@@ -128,6 +131,7 @@ impl Losses {
         self.whole.is_empty() && self.newest_writes.is_empty()
     }
 
+    /// What is lost, as a part of a sentence.
     fn named(&self) -> String {
         let kinds = [("the only copy", &self.whole), ("the only copy in sync", &self.newest_writes)];
         let kinds = kinds.iter().filter(|(_, volumes)| !volumes.is_empty());
@@ -137,7 +141,7 @@ impl Losses {
     /// One command line that gives all of it up.
     fn commands(&self, records: &Records) -> String {
         let accept = |volume: &String| match records.guest_with_half(volume) {
-            Some((domain, _)) => format!("xen-domctl create --accept-stale dead {domain}"),
+            Some(guest) => format!("xen-domctl create --accept-stale dead {}", guest.domain),
             None => format!("vg-tool lvchange -aey --accept-stale dead {volume} && vg-tool lvchange -an {volume}"),
         };
         let mut commands = Vec::new();

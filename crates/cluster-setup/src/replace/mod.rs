@@ -1,6 +1,7 @@
 //! Plans `replace`: the new machine or disk is added as by `add`, and then takes over from the old one.
 //!
-//! A new machine gets a new node id, and a new disk a new id and address. So nothing old counts if it returns.
+//! A new machine gets a new node id, and a new disk a new id and address. So an old machine or disk that returns is never
+//! taken for its successor.
 
 mod disks;
 mod kept;
@@ -26,21 +27,21 @@ pub fn plan(args: &Replacement) -> Result<Plan> {
     let records = Records::read(survey.conf.as_ref())?;
     let name = &visit_hosts(&mut survey, args, &records)?;
     kept::disks(&mut survey, name, &records)?;
-    let parting = disks::Parting::find(&survey, name, args, &records)?;
+    let old_disks = disks::OldDisks::find(&survey, name, args, &records)?;
 
     let old = survey.replaced.clone().or_else(|| survey.leaving.clone());
     let is_for_machine = old.is_none() && !args.new.target.is_empty();
     survey.moved = if is_for_machine { kept::moved_with_devices(&survey, name, &records)? } else { None };
-    let against_devices = match &old {
-        Some(old) => kept::against_devices(&survey, old, &records)?,
+    let why_no_devices = match &old {
+        Some(old) => kept::why_no_devices(&survey, old, &records)?,
         None => survey.moved.as_ref().map(|_| kept::OTHER_MACHINE.to_owned()),
     };
-    survey.drops_devices = against_devices.is_some();
-    survey.old_disks.clone_from(&parting.ids);
-    survey.dropped = parting.dead_exports(&survey);
-    survey.needs_all_room = parting.needs_all_room(survey.named());
+    survey.drops_devices = why_no_devices.is_some();
+    survey.old_disks.clone_from(&old_disks.ids);
+    survey.dropped = old_disks.dead_exports(&survey);
+    survey.needs_all_room = old_disks.needs_all_room(survey.named());
 
-    let vg = parting.group().or(args.vg.as_deref()).map(str::to_owned);
+    let vg = old_disks.group().or(args.vg.as_deref()).map(str::to_owned);
     let options = Hosts { hosts: Vec::new(), witness: None, network: args.network.clone(), vg, no_watchdog: true };
     let (mut plan, mut conf) = join::steps(&survey, &options, None)?;
     // A node that has died beside its successor only costs a vote, so it goes first.
@@ -49,8 +50,8 @@ pub fn plan(args: &Replacement) -> Result<Plan> {
     {
         node::retire(&mut plan, &survey, old, &mut conf)?;
     }
-    parting.plan(&mut plan, &survey, &records);
-    let stays = survey.leaver().is_some() && !parting.other_groups.is_empty();
+    old_disks.plan(&mut plan, &survey, &records);
+    let stays = survey.leaver().is_some() && !old_disks.other_groups.is_empty();
     if survey.leaver().is_some()
         && !stays
         && let Some(old) = &survey.leaving
@@ -60,7 +61,7 @@ pub fn plan(args: &Replacement) -> Result<Plan> {
     join::conclude(&mut plan, &survey, &conf);
 
     let new = &survey.named().name;
-    if let Some(why) = against_devices {
+    if let Some(why) = why_no_devices {
         plan.losses.push(format!(
             "{new} does not get the fence devices of {name} ({why}). Give it its own: cluster-setup fence {new} AGENT ..."
         ));
@@ -71,7 +72,7 @@ pub fn plan(args: &Replacement) -> Result<Plan> {
                 "{other} is away too, and does not know {new}. When it is back, type this command again."
             ));
         }
-        for group in &parting.other_groups {
+        for group in &old_disks.other_groups {
             plan.notes.push(format!("{name} has disks in {group} too: replace them next, with --vg {group}"));
         }
         if old.is_some() && !stays {
@@ -92,10 +93,17 @@ fn visit_hosts(survey: &mut Survey, args: &Replacement, records: &Records) -> Re
     let named = Named { target: way_to(survey, args, old.as_ref(), records), disks: args.new.disks.clone() };
     let new = survey.visit_named(&named).with_context(|| named.target.clone())?;
     // A node that has never joined is the successor that an interrupted run has put into cluster.conf.
+    let has_never_joined = records.state_of(name) == Some(MemberState::Absent);
     let is_fresh = !new.facts.has_conf && !new.facts.has_log;
-    new.is_new |= new.name == *name && is_fresh && records.state_of(name) != Some(MemberState::Absent);
+    if new.name == *name && is_fresh && !has_never_joined {
+        new.is_new = true;
+    }
     let mut new = new.clone();
-    if let Some(node) = old.as_ref().filter(|node| node.name == new.name && !new.is_new && !new.facts.has_log) {
+    if let Some(node) = &old
+        && node.name == new.name
+        && !new.is_new
+        && !new.facts.has_log
+    {
         new.is_new = kept::is_another_machine(survey, node, records)?;
         for host in survey.hosts.iter_mut().filter(|host| host.is_named) {
             host.is_new = new.is_new;
@@ -113,8 +121,9 @@ fn visit_hosts(survey: &mut Survey, args: &Replacement, records: &Records) -> Re
             // An interrupted run exports the new disks before it takes the old node out.
             let has_begun = new.disks.iter().all(|disk| !disk.address.is_empty());
             let has_left_disks = survey.pvs.iter().any(|pv| records.host_of(&pv.id) == Some(name.as_str()));
+            let replaces_left_disks = has_left_disks && !new.disks.iter().any(Disk::is_kept);
             require!(
-                !new.is_new && (has_begun || has_left_disks && !new.disks.iter().any(Disk::is_kept)),
+                !new.is_new && (has_begun || replaces_left_disks),
                 "{name}: no such node: see cluster-stat nodes. To add a node instead: cluster-setup add --write {}{}",
                 if new.is_witness { "--witness " } else { "" },
                 new.as_named()
@@ -131,10 +140,11 @@ fn visit_hosts(survey: &mut Survey, args: &Replacement, records: &Records) -> Re
 fn way_to(survey: &Survey, args: &Replacement, old: Option<&ClusterNode>, records: &Records) -> String {
     let target = if args.new.target.is_empty() { &args.old.target } else { &args.new.target };
     let old = old.filter(|node| *target == args.old.target && node.name != survey.local().name);
-    let second = |node: &ClusterNode| Some(node.resolve(0).ok()?[1].first()?.ip().to_string());
     let answers = |address: &String| Shell::Ssh(address.clone()).call(&["true"]).is_ok();
     let Some(node) = old else { return target.clone() };
-    let Some(second) = second(node) else { return target.clone() };
+    let Ok([_, second_link]) = node.resolve(0) else { return target.clone() };
+    let Some(socket) = second_link.first() else { return target.clone() };
+    let second = socket.ip().to_string();
     if records.is_member(&node.name) && answers(target) {
         return target.clone();
     }

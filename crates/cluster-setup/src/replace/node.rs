@@ -72,7 +72,8 @@ pub fn choose_way(survey: &mut Survey, old: &ClusterNode, args: &Replacement, re
     Ok(())
 }
 
-/// Takes the node out that has stayed beside its successor. `conf` becomes the configuration without it.
+/// Removes the old node, which has stayed in the cluster beside its successor. `conf` becomes the configuration
+/// without it.
 pub fn retire(plan: &mut Plan, survey: &Survey, old: &ClusterNode, conf: &mut Conf) -> Result<()> {
     let name = &old.name;
     let mut xml = next_version(conf)?;
@@ -97,7 +98,7 @@ pub fn retire(plan: &mut Plan, survey: &Survey, old: &ClusterNode, conf: &mut Co
         |address: &str| host.facts.labels().any(|(at, id)| at == address && survey.old_disks.iter().any(|it| it == id));
     let others: BTreeSet<_> = host.facts.exports().map(|(address, _)| address).filter(|it| !is_moved(it)).collect();
     if !others.is_empty() {
-        let others = Vec::from_iter(others).join(" ");
+        let others = others.into_iter().collect::<Vec<_>>().join(" ");
         plan.losses.push(format!(
             "These exports of {name} are in no clustered group, and end with it. Their data stays there: {others}"
         ));

@@ -1,4 +1,5 @@
-//! What the cluster has recorded about nodes, disks and copies.
+//! Reads what the running cluster has recorded about its nodes, disks and mirror copies. `replace` needs these records,
+//! because a dead host cannot be asked which disks and which data it had.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +14,18 @@ use nines_proto::records::{self, Report, domain_lock, keys};
 
 use crate::xml::Xml;
 
+/// A guest that mirrors its volumes itself.
+pub struct MirroringGuest<'a> {
+    pub domain: &'a str,
+    /// `None`: the guest does not run.
+    pub host: Option<&'a str>,
+}
+
 pub struct Records {
     status: Status,
     locks: Vec<LockState>,
     fences: Fences,
+    /// For each volume group, what the hosts have reported about its disks.
     views: BTreeMap<String, Views>,
     /// By the id of a disk, the node that has left it behind.
     former: BTreeMap<String, String>,
@@ -37,7 +46,10 @@ impl Records {
         let domains = Entry::all(&mut client)?;
         let (status, entries, locks) = records::snapshot(&mut client)?;
 
-        let legs = entries.iter().filter_map(|entry| Some(Stored::read(entry)?.ok()?.mirror.legs));
+        let legs = entries.iter().filter_map(|entry| match Stored::read(entry) {
+            Some(Ok(stored)) => Some(stored.mirror.legs),
+            _ => None,
+        });
         let mut mirrors: Vec<_> = legs.map(|legs| legs.into_iter().map(|leg| leg.copy).collect::<Vec<_>>()).collect();
         for halves in domains.iter().map(|entry| &entry.record.copies) {
             let arrays: BTreeSet<_> = halves.iter().map(|half| &half.array).collect();
@@ -46,7 +58,8 @@ impl Records {
 
         let is_of_node = |entry: &&KeyEntry| status.members.iter().any(|node| entry.key == keys::reach(&node.name));
         let of_nodes: Vec<_> = entries.iter().filter(is_of_node).cloned().collect();
-        let [views, views_of_nodes] = [&entries, &of_nodes].map(|it| Views::all(&status, it, |_| None));
+        let views = Views::all(&status, &entries, |_| None);
+        let views_of_nodes = Views::all(&status, &of_nodes, |_| None);
 
         let (_, machines) = client.keys(keys::MACHINES, true)?;
         let fences = client.fences()?;
@@ -95,7 +108,11 @@ impl Records {
 
     /// Whether the disk is that host's, as far as that is known.
     pub fn may_have(&self, host: &str, disk: &str) -> bool {
-        self.host_of(disk).map_or_else(|| !self.views.values().any(|views| views.has_report(host)), |it| it == host)
+        match self.host_of(disk) {
+            Some(owner) => owner == host,
+            // A host that has reported its disks would have named this one.
+            None => !self.views.values().any(|views| views.has_report(host)),
+        }
     }
 
     /// Whether the disk's own host cannot read or write it.
@@ -111,10 +128,10 @@ impl Records {
         exports.first()
     }
 
-    /// If the volume is a half of a guest's own mirror: that domain, and its host if it runs.
-    pub fn guest_with_half(&self, volume: &str) -> Option<(&str, Option<&str>)> {
+    /// The guest whose own mirror has this volume as a half, if there is one.
+    pub fn guest_with_half(&self, volume: &str) -> Option<MirroringGuest<'_>> {
         let entry = self.domains.iter().find(|entry| entry.record.copies.iter().any(|half| half.volume == volume))?;
         let holder = self.locks.iter().filter_map(domain_lock::held).find(|(domain, _)| *domain == entry.domain);
-        Some((&entry.domain, holder.map(|(_, holder)| holder.node.as_str())))
+        Some(MirroringGuest { domain: &entry.domain, host: holder.map(|(_, holder)| holder.node.as_str()) })
     }
 }

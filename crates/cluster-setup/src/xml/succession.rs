@@ -44,7 +44,7 @@ impl Xml {
     }
 
     /// Gives the place of the node `old`, with its votes and its fence devices, to another machine.
-    pub fn replace_node(&mut self, old: &str, (name, id): (&str, u64), altname: Option<Ipv4Addr>) -> Result<()> {
+    pub fn replace_node(&mut self, old: &str, name: &str, id: u64, altname: Option<Ipv4Addr>) -> Result<()> {
         self.note_id(id)?;
         self.rename_successor(old, name);
         let node = [("clusternodes", None), ("clusternode", Some(old))];
@@ -82,13 +82,17 @@ impl Xml {
             let mut comments = node.children().filter(Node::is_comment);
             comments.find_map(|it| conf.find(&it.text()?.strip_prefix(SUCCESSOR)?.trim().replace('*', "")).ok())
         };
-        Self(conf.text.clone()).read_element(&[("clusternodes", None), ("clusternode", Some(old))], noted).ok()??
+        let xml = Self(conf.text.clone());
+        let Ok(Some(successor)) = xml.read_element(&[("clusternodes", None), ("clusternode", Some(old))], noted) else {
+            return None;
+        };
+        successor
     }
 
     /// A successor may itself be replaced before it has taken over.
     fn rename_successor(&mut self, old: &str, new: &str) {
-        let [old, new] = [old, new].map(|name| format!("{SUCCESSOR}{} ", escaped_for_comment(name)));
-        self.0 = self.0.replace(&old, &new);
+        let comment = |name: &str| format!("{SUCCESSOR}{} ", escaped_for_comment(name));
+        self.0 = self.0.replace(&comment(old), &comment(new));
     }
 
     /// Takes the node out as `cluster-leave --remove` does, if that has not happened, and its fence devices too.
@@ -137,7 +141,7 @@ mod tests {
         xml.add_node("a---b", 3, false, None).unwrap();
         xml.set_successor(&old, "a---b").unwrap();
         assert_eq!(Xml::successor(&conf(&xml), "n1"), None);
-        xml.replace_node("a---b", ("n4", 4), None).unwrap();
+        xml.replace_node("a---b", "n4", 4, None).unwrap();
         assert_eq!(Xml::successor(&conf(&xml), "n2").map(|it| (&*it.name, it.votes)), Some(("n4", 0)));
         xml.remove_node(&old).unwrap();
         assert!(!xml.0.contains(SUCCESSOR) && conf(&xml).version == 1, "{}", xml.0);
@@ -155,7 +159,7 @@ mod tests {
             if !is_same_machine {
                 xml.remove_devices(&Conf::parse("", &xml.0).unwrap().nodes[1]).unwrap();
             }
-            xml.replace_node("n2", ("new", 3), Some(Ipv4Addr::new(192, 0, 2, 9))).unwrap();
+            xml.replace_node("n2", "new", 3, Some(Ipv4Addr::new(192, 0, 2, 9))).unwrap();
             let conf = Conf::parse("", &xml.0).unwrap();
             let nodes: Vec<_> = conf.nodes.iter().map(|it| (&*it.name, it.id.0, it.unproven.len())).collect();
             assert_eq!((conf.two_node, nodes), (true, vec![("n1", 1, 1), ("new", 3, is_same_machine.into())]));
