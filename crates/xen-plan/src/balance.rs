@@ -35,9 +35,14 @@ impl Situation {
             // without the domain. A smaller difference is not worth a migration.
             let evens = there == here && board.free(to) >= board.free(from).saturating_add(enrolment.takes());
             let is_better = there < here;
+            let gains_disks = if there.misses_data == here.misses_data {
+                here.reaches_fewer_disks && !there.reaches_fewer_disks
+            } else {
+                here.misses_data
+            };
             let why = if here.unplugged && !there.unplugged {
                 format!("its cable is out on {from}")
-            } else if is_better && (there.misses_data, there.odd) < (here.misses_data, here.odd) {
+            } else if is_better && gains_disks {
                 format!("{from} misses disks that {to} reaches")
             } else if is_better && here.faulty && !there.faulty {
                 format!("starts have failed on {from}")
@@ -55,7 +60,11 @@ impl Situation {
             };
 
             board.put(domain, enrolment, to);
-            let restores_rule = (there.conflicts, there.preference) < (here.conflicts, here.preference);
+            let restores_rule = if there.conflicts == here.conflicts {
+                there.preference < here.preference
+            } else {
+                there.conflicts < here.conflicts
+            };
             proposals.push(Proposal { domain: domain.into(), from: from.into(), to: to.into(), why, restores_rule });
         }
         proposals
@@ -74,8 +83,8 @@ impl Situation {
         // If two domains are to run apart, the one that prefers another host should move. Then large domains come first,
         // because small ones fit more easily into the memory that is left.
         domains.sort_by_key(|(name, enrolment)| {
-            let is_content = enrolment.prefer.first().is_none_or(|best| self.is_on(name, best));
-            (is_content, !enrolment.prefer.is_empty(), Reverse(enrolment.takes()), *name)
+            let is_where_preferred = enrolment.prefer.first().is_none_or(|best| self.is_on(name, best));
+            (is_where_preferred, !enrolment.prefer.is_empty(), Reverse(enrolment.takes()), *name)
         });
         domains
     }

@@ -13,6 +13,7 @@ impl Node {
         self.report.as_ref()?.value.boot.as_ref()
     }
 
+    /// That boot, if the host is still in it.
     fn present_boot(&self) -> Option<&Boot> {
         self.reported_boot().filter(|boot| boot.id == self.boot)
     }
@@ -48,6 +49,7 @@ impl Situation {
         if !has_booted && !boots().all(|boot| boot.unmet.contains(&place.host)) {
             return None;
         }
+        // Each host was off from its last heartbeat until its first report after the boot.
         let times: Vec<_> = boots().map(|boot| boot.off).collect::<Option<_>>()?;
         let from = times.iter().map(|(from, _)| *from).max()?;
         let were_all_off = times.iter().all(|(_, until)| from.max(ledger.last_end()) < *until);

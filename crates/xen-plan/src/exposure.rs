@@ -1,4 +1,5 @@
-//! The ways in which a domain can stay down, and how they are described.
+//! The results of the check "what if a host fails?": which domain would stay down, and what it would lack. `protection.rs`
+//! and `forecast.rs` find them, and `cluster-stat` shows them as warnings.
 
 use std::fmt;
 
@@ -16,12 +17,13 @@ pub struct Exposure {
 pub enum Gap {
     /// The cluster has no other node yet.
     Alone,
+    /// The hosts that are left have no majority, so they cannot restart the domain.
     Majority,
     /// The domain's own host works, but has no majority. Its watchdog ends the guest, or a mirror cannot drop its copy.
     Stall,
     /// Only a person can confirm that the lost host is off.
     Fencing,
-    /// The same, but only if the lost host has no power.
+    /// As `Fencing`, but only if the lost host has no power.
     Power,
     /// This volume is on the lost host's disks, and has no other copy in sync.
     Data(String),

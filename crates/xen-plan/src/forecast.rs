@@ -1,5 +1,5 @@
-//! What would follow if a command took a host, a vote, a disk or a copy away. The change is made on paper, and
-//! [`Situation::exposures`] judges the result.
+//! Forecasts what would happen to the guests if a command took a host, a vote, a disk or a copy away, so that the command can
+//! warn or refuse. The change is made in a clone of the situation, which is then checked by [`Situation::exposures`].
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
@@ -11,6 +11,7 @@ use nines_proto::records::mirrors::whole_name;
 use crate::exposure::{Exposure, Gap};
 use crate::situation::Situation;
 
+/// The consequences of one change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Forecast {
     /// The running domains, enrolled or not, that would stop without any failure.
@@ -51,7 +52,7 @@ impl Forecast {
 
 /// One line for each kind of gap.
 fn summary(exposures: &[Exposure]) -> Vec<String> {
-    let mut all = Vec::from_iter(exposures);
+    let mut all: Vec<_> = exposures.iter().collect();
     all.sort_by_key(|exposure| &exposure.gap);
     let line = |kind: &[&Exposure]| match kind.iter().map(|it| &it.domain).collect::<BTreeSet<_>>().len() {
         1 => kind[0].to_string(),
@@ -87,6 +88,7 @@ impl Situation {
     /// switched off at any time. The older record goes first, so that two hosts do not wait for each other.
     #[must_use]
     pub fn going_before(&self, host: &str) -> Vec<&str> {
+        // The revision at which the host's maintenance was recorded. A host without one comes last.
         let turn = |name: &str| {
             let maintenance = self.nodes.get(name).and_then(|node| node.maintenance.as_ref());
             maintenance.filter(|it| it.value.on).map_or(u64::MAX, |it| it.revision)
@@ -134,11 +136,11 @@ impl Situation {
         let mut next = self.clone();
         let mut stops = next.apply_loss(loss);
         stops.retain(|stop| self.held.contains_key(&stop.domain) || self.domains.contains_key(&stop.domain));
-        // Most changes concern no domain, and judging a large cluster takes time.
+        // Most changes concern no domain, and checking a large cluster takes time.
         if next == *self {
             return Forecast::default();
         }
-        Forecast { stops: Vec::from_iter(stops), ..self.forecast(&next) }
+        Forecast { stops: stops.into_iter().collect(), ..self.forecast(&next) }
     }
 
     /// Removes the volumes that are gone, and gives moved ones their new homes. Returns the domains that lose data.
@@ -194,9 +196,12 @@ impl Situation {
         let mut stops = Vec::new();
         for domain in self.held.keys() {
             let stalls = self.fencing.has_watchdog || hosts.iter().any(|host| self.needs_majority(domain, host));
-            let data = hosts.iter().flat_map(|host| self.data_gaps(domain, host, true));
-            let gaps = data.chain((ends_majority && stalls).then_some(Gap::Stall));
-            stops.extend(gaps.map(|gap| Exposure { domain: domain.clone(), lost: None, gap }));
+            let in_doubt = true;
+            let mut gaps: Vec<_> = hosts.iter().flat_map(|host| self.data_gaps(domain, host, in_doubt)).collect();
+            if ends_majority && stalls {
+                gaps.push(Gap::Stall);
+            }
+            stops.extend(gaps.into_iter().map(|gap| Exposure { domain: domain.clone(), lost: None, gap }));
         }
         stops
     }

@@ -1,10 +1,11 @@
-//! What people are told about a domain that hangs.
+//! Describes a hung domain to the administrator: how it hangs, and which command helps. The keeper of the domain's host has
+//! detected the hang, and has put its kind into the host's report.
 
 use nines_proto::records::outages::Hang;
 
 use crate::situation::Situation;
 
-const DEAF: &str = "it was asked to shut down over five minutes ago; xen-domctl start takes that back, and \
+const IGNORES_SHUTDOWN: &str = "it was asked to shut down over five minutes ago; xen-domctl start takes that back, and \
                     xen-domctl destroy cuts its power";
 const DYING: &str = "it has ended, but Xen cannot remove it, and its disks stay open; if that lasts, put the host into \
                      maintenance and reboot it";
@@ -30,10 +31,12 @@ impl Situation {
     }
 
     fn reported_hang(&self, domain: &str) -> Option<Hang> {
-        self.report(&self.held.get(domain)?.node)?.hung.get(domain).copied()
+        let holder = self.held.get(domain)?;
+        self.report(&holder.node)?.hung.get(domain).copied()
     }
 
-    /// If the domain hangs: where and how, and the command that helps. The command never ends a guest that may still work.
+    /// If the domain hangs, returns a text that says where and how, and the command that helps. The command never ends a guest
+    /// that may still work.
     #[must_use]
     pub fn hang(&self, domain: &str) -> Option<(String, String)> {
         let host = &self.held.get(domain)?.node;
@@ -68,7 +71,7 @@ impl Situation {
             Hang::Silent => ("it does not answer its probe", console),
             Hang::Loops => ("it reboots again and again", console),
             Hang::Boot => ("it is stuck in its boot: it has neither written to a disk nor sent a frame", console),
-            Hang::Deaf => (DEAF, console),
+            Hang::Deaf => (IGNORES_SHUTDOWN, console),
             Hang::ShutDown => ("it has shut down, and xl neither removes nor restarts it", restart),
             Hang::Dying => (DYING, format!("ssh {host} xl list")),
             Hang::Unseen => ("xl does not answer, so it may be down", format!("ssh {host} xl list")),

@@ -3,6 +3,16 @@
 //!
 //! All hosts know the same keys and locks, so all come to the same decisions. A wrong decision costs time and never
 //! data: a domain starts only under its cluster lock.
+//!
+//! [`Situation`] is what all hosts know. Most files add the methods for one question to it. [`Keeper`] turns a situation into
+//! the [`Decision`]s of one host.
+//!
+//! Terms of this crate:
+//! - An **enrolled** domain is one that the cluster keeps running. It is **wanted** unless it was stopped or given up.
+//! - A **report** is the key in which a host's keeper tells the others about its host.
+//! - A host's **room** is its memory for enrolled domains.
+//! - A domain's **ledger** is the key that records its outages.
+//! - The **home** of a copy of a mirror is the host on whose disks it is.
 #![forbid(unsafe_code)]
 
 mod balance;

@@ -63,16 +63,16 @@ pub(crate) struct Rank {
     pub misses_data: bool,
     /// One of the domain's bridges has no link on the host.
     pub unplugged: bool,
-    /// See [`Situation::fault`].
+    /// Starts have failed on the host, see [`Situation::fault`].
     pub faulty: bool,
-    /// See [`Situation::is_odd_for`].
-    pub odd: bool,
+    /// The host misses disks of the domain's groups that the other hosts reach, see [`Situation::is_odd_for`].
+    pub reaches_fewer_disks: bool,
     /// How many domains on the host have an anti-affinity rule (`--apart`) with this domain.
     pub conflicts: usize,
     /// The position of the host in the domain's list of preferred hosts.
     pub preference: usize,
     /// No current copy of the domain's data is on the host's own disks.
-    pub far: bool,
+    pub has_no_local_copy: bool,
 }
 
 /// A draft placement: which host would have each domain, and how much memory would be left on each host.
@@ -100,6 +100,8 @@ impl<'a> Board<'a> {
     pub(crate) fn with_silent(situation: &'a Situation, silent: &'a BTreeMap<String, u64>) -> Self {
         let room = |name: &str| {
             let Some(report) = situation.report(name) else { return 0 };
+            // A domain that ran smaller than enrolled was counted in the room at its full size. When it is gone, the
+            // difference is not there.
             let gone = report.short.iter().filter(|(domain, _)| !situation.is_on(domain, name));
             gone.fold(report.room, |room, (_, lacked)| room.saturating_sub(*lacked))
         };
@@ -133,7 +135,8 @@ impl<'a> Board<'a> {
     /// Ignores the moves away from the host `except`.
     pub(crate) fn with_arrivals(mut self, except: Option<&str>) -> Self {
         for (domain, to) in &self.situation.destinations {
-            if let Some((enrolled, room)) = self.situation.domains.get(domain).zip(self.room.get_mut(to.as_str()))
+            if let Some(enrolled) = self.situation.domains.get(domain)
+                && let Some(room) = self.room.get_mut(to.as_str())
                 && self.places.get(domain.as_str()).copied() != except
             {
                 *room = room.saturating_sub(enrolled.value.takes());
@@ -204,7 +207,9 @@ impl<'a> Board<'a> {
         }
         let needed = enrolment.takes();
         let free = self.free(node);
-        (needed > free && !self.situation.has_twin_on(domain, node)).then_some(Hindrance::NoRoom { needed, free })
+        // A twin has the domain's memory already.
+        let fits = needed <= free || self.situation.has_twin_on(domain, node);
+        if fits { None } else { Some(Hindrance::NoRoom { needed, free }) }
     }
 
     /// Whether no host can take the domain, and on at least one host the only obstacle is too little memory.
@@ -218,8 +223,11 @@ impl<'a> Board<'a> {
     /// Why the hosts cannot take the domain, one text for each such host.
     #[must_use]
     pub fn hindrances(&self, domain: &str, enrolment: &Enrolment) -> Vec<String> {
-        let told = |node: &String| Some(format!("{node}: {}", self.hindrance(domain, enrolment, node)?));
-        self.situation.nodes.keys().filter_map(told).collect()
+        let describe = |node: &String| {
+            let hindrance = self.hindrance(domain, enrolment, node)?;
+            Some(format!("{node}: {hindrance}"))
+        };
+        self.situation.nodes.keys().filter_map(describe).collect()
     }
 
     /// The best host for the domain. Among hosts of equal rank, the most free memory wins, then the lowest id.
@@ -250,10 +258,10 @@ impl<'a> Board<'a> {
             misses_data: self.situation.misses_data(domain, node),
             unplugged: self.situation.unplugged(enrolment, node).is_some(),
             faulty: self.situation.fault(node).is_some(),
-            odd: self.situation.is_odd_for(domain, node),
+            reaches_fewer_disks: self.situation.is_odd_for(domain, node),
             conflicts: apart.filter(|other| self.places.get(*other) == Some(&node)).count(),
             preference: enrolment.prefer.iter().position(|host| host == node).unwrap_or(usize::MAX),
-            far: !self.situation.has_copy(domain, node, true),
+            has_no_local_copy: !self.situation.has_copy(domain, node, true),
         }
     }
 }

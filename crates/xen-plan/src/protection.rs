@@ -9,7 +9,7 @@ use nines_proto::records::groups::group_of;
 use nines_proto::records::{Enrolment, Keyed, Plan, Refusal, Wanted};
 
 use crate::exposure::{Exposure, Gap};
-use crate::plan::Insight;
+use crate::plan::LocalInputs;
 use crate::situation::{Holder, Situation};
 
 /// Why a host would not start a domain, although it has what the domain needs.
@@ -49,6 +49,7 @@ impl Situation {
         all.map(|it| if it.lost == only { Exposure { gap: Gap::Alone, ..it } } else { it }).collect()
     }
 
+    /// As [`Self::exposures`], but the loss of an only host has each of its reasons too.
     pub(crate) fn exposures_in_detail(mut self) -> BTreeSet<Exposure> {
         for keyed in self.domains.values_mut() {
             // Placement does not need the text of the domain file. Drop it, because the situation is cloned below.
@@ -57,7 +58,7 @@ impl Situation {
         // A moving domain needs memory on two hosts only for a while.
         self.destinations.clear();
         let placed = self.plan_all();
-        let mut all: BTreeSet<_> = self.homeless(&placed, None).chain(self.without_volumes()).collect();
+        let mut all: BTreeSet<_> = self.without_host(&placed, None).chain(self.without_volumes()).collect();
 
         // From here on, the waiting domains count as started.
         let waiting: Vec<_> = self.waiting().map(|(name, _)| name.to_owned()).collect();
@@ -71,7 +72,7 @@ impl Situation {
         self.plan.value = Plan::default();
 
         for lost in self.nodes.keys().filter(|name| self.is_member(name)) {
-            for (domain, enrolment) in self.kept() {
+            for (domain, enrolment) in self.protected_domains() {
                 let gaps = self.gaps(domain, enrolment, lost);
                 all.extend(gaps.map(|gap| Exposure { domain: domain.clone(), lost: Some(lost.clone()), gap }));
             }
@@ -81,8 +82,8 @@ impl Situation {
                 node.state = MemberState::Fenced;
             }
             let placed = after.plan_all();
-            all.extend(after.homeless(&placed, Some(lost)));
-            all.extend(after.stranded(&placed, lost));
+            all.extend(after.without_host(&placed, Some(lost)));
+            all.extend(after.only_on_unready_hosts(&placed, lost));
         }
         all
     }
@@ -94,19 +95,19 @@ impl Situation {
     }
 
     /// The domains that should run and must be restarted after a failure. Best-effort domains are left out.
-    fn kept(&self) -> impl Iterator<Item = (&String, &Enrolment)> {
+    fn protected_domains(&self) -> impl Iterator<Item = (&String, &Enrolment)> {
         let all = self.domains.iter().map(|(name, keyed)| (name, &keyed.value));
         all.filter(|(_, enrolment)| enrolment.state == Wanted::Up && !enrolment.best_effort)
     }
 
     /// The waiting domains to which `placed` gives no host.
-    fn homeless<'a>(&'a self, placed: &'a Plan, lost: Option<&'a str>) -> impl Iterator<Item = Exposure> {
+    fn without_host<'a>(&'a self, placed: &'a Plan, lost: Option<&'a str>) -> impl Iterator<Item = Exposure> {
         let left = self.waiting().filter(|(name, of)| !of.best_effort && !placed.starts.contains_key(*name));
         left.map(move |(name, _)| Exposure { domain: name.to_owned(), lost: lost.map(str::to_owned), gap: Gap::Host })
     }
 
     /// The domains that have a place in `placed`, but would have none if hosts that are not ready did not count.
-    fn stranded(mut self, placed: &Plan, lost: &str) -> Vec<Exposure> {
+    fn only_on_unready_hosts(mut self, placed: &Plan, lost: &str) -> Vec<Exposure> {
         let mut reasons = Vec::new();
         for (domain, enrolment) in self.waiting() {
             for host in self.nodes.keys().filter(|host| self.is_member(host)) {
@@ -128,15 +129,16 @@ impl Situation {
             let reason = reasons.iter().find(|it| it.domain == exposure.domain && it.host == *host).unwrap_or(first);
             Some(Exposure { gap: Gap::Unready(reason.why.clone()), ..exposure })
         };
-        self.homeless(&self.plan_all(), Some(lost)).filter_map(explained).collect()
+        self.without_host(&self.plan_all(), Some(lost)).filter_map(explained).collect()
     }
 
+    /// The domains whose files name a volume that no longer exists.
     fn without_volumes(&self) -> Vec<Exposure> {
         let mut found = Vec::new();
         for volume in self.groups.values().flat_map(|group| &group.lacks) {
             // A missing half of a guest's mirror does not prevent the start.
             let is_half = |domain: &str| self.copies.get(domain).into_iter().flatten().any(|it| it.volume == *volume);
-            let domains = self.kept().filter(|(name, of)| of.volumes.contains(volume) && !is_half(name));
+            let domains = self.protected_domains().filter(|(name, of)| of.volumes.contains(volume) && !is_half(name));
             let gap = || Gap::Volume(volume.clone());
             found.extend(domains.map(|(name, _)| Exposure { domain: name.clone(), lost: None, gap: gap() }));
         }
@@ -153,17 +155,31 @@ impl Situation {
         let by_hand = self.fencing.by_hand.contains(lost);
         let has_devices = || !enrolment.devices || enrolment.prefer.iter().any(|host| host != lost);
         let loses_only_a_copy = !is_there && self.has_copy(domain, lost, true);
-        let holder = if loses_only_a_copy { self.held.get(domain) } else { None };
 
-        let gaps = [
-            (is_there && ends_majority && !self.is_pair).then_some(Gap::Majority),
-            (stalls && ends_majority && (by_hand || !self.is_pair)).then_some(Gap::Stall),
-            (is_there && by_hand).then_some(Gap::Fencing),
-            (awaits_fencing && self.fencing.by_hand_without_power.contains(lost)).then_some(Gap::Power),
-            (is_there && !has_devices()).then_some(Gap::Devices),
-            holder.and_then(|holder| self.unkept(&holder.node, domain)).map(Gap::Unready),
-        ];
-        gaps.into_iter().flatten().chain(self.data_gaps(domain, lost, false))
+        let mut gaps = Vec::new();
+        if is_there && ends_majority && !self.is_pair {
+            gaps.push(Gap::Majority);
+        }
+        if stalls && ends_majority && (by_hand || !self.is_pair) {
+            gaps.push(Gap::Stall);
+        }
+        if is_there && by_hand {
+            gaps.push(Gap::Fencing);
+        }
+        if awaits_fencing && self.fencing.by_hand_without_power.contains(lost) {
+            gaps.push(Gap::Power);
+        }
+        if is_there && !has_devices() {
+            gaps.push(Gap::Devices);
+        }
+        if loses_only_a_copy
+            && let Some(holder) = self.held.get(domain)
+            && let Some(why) = self.vg_keeper_trouble(&holder.node, domain)
+        {
+            gaps.push(Gap::Unready(why));
+        }
+        let in_doubt = false;
+        gaps.into_iter().chain(self.data_gaps(domain, lost, in_doubt))
     }
 
     /// Whether the domain would stop on a host that has no majority, and cannot reach the disks of `lost`.
@@ -207,6 +223,6 @@ impl Situation {
     }
 
     fn plan_all(&self) -> Plan {
-        self.plan_within(&Insight::default(), usize::MAX)
+        self.plan_within(&LocalInputs::default(), usize::MAX)
     }
 }

@@ -1,4 +1,5 @@
-//! What the hosts' reports of their disks mean for a domain, see [`nines_proto::records::reach`].
+//! Each host reports which disks of each volume group it can read, see [`nines_proto::records::reach`]. This file says what
+//! those reports mean for one domain on one host, so that domains avoid a host with a broken storage link.
 
 use nines_proto::records::groups::group_of;
 use nines_proto::records::reach::{Side, Views};
@@ -6,8 +7,8 @@ use nines_proto::records::reach::{Side, Views};
 use crate::situation::Situation;
 
 impl Situation {
-    /// Whether `node` is the odd one out in a group of the domain. It cannot back the domain up or rebuild its copies,
-    /// and after the next change of the group it may not be able to start it.
+    /// Whether `node` misses disks in a group of the domain that the other hosts reach. It cannot back the domain up or
+    /// rebuild its copies, and after the next change of the group it may not be able to start it.
     #[must_use]
     pub fn is_odd_for(&self, domain: &str, node: &str) -> bool {
         self.needed(domain).any(|(views, _)| views.side(node) == Side::Odd)
@@ -23,6 +24,9 @@ impl Situation {
         let current = self.copies.get(domain).into_iter().flatten().filter(|copy| copy.is_in_sync());
         let singles = self.unmirrored(domain).map(|single| (&single.id, &single.home));
         let volumes = current.map(|copy| (&copy.id, &copy.home)).chain(singles);
-        volumes.filter_map(|(id, home)| Some((self.reach.get(group_of(id))?, home.as_str())))
+        volumes.filter_map(|(id, home)| {
+            let views = self.reach.get(group_of(id))?;
+            Some((views, home.as_str()))
+        })
     }
 }

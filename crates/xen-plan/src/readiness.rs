@@ -21,7 +21,8 @@ pub struct Fencing {
 }
 
 impl Node {
-    fn acute_trouble(&self, daemon: &str) -> Option<Trouble> {
+    /// Why the daemon does not work now. A restart that is over does not count.
+    fn present_trouble(&self, daemon: &str) -> Option<Trouble> {
         self.daemons.get(daemon).copied().filter(|trouble| trouble.is_acute())
     }
 
@@ -38,7 +39,7 @@ impl Node {
 
     /// Whether the host's keeper is known to have ended or to hang. A host that is still booting does not count.
     pub(crate) fn has_lost_keeper(&self) -> bool {
-        self.acute_trouble("xen-keeper").is_some() || self.misses(Part::XenKeeper)
+        self.present_trouble("xen-keeper").is_some() || self.misses(Part::XenKeeper)
     }
 }
 
@@ -73,7 +74,7 @@ impl Situation {
         if node.has_report_of_former_boot() || report.missing.contains(&Part::XenKeeper) {
             return Some(format!("xen-keeper does not run on {host}"));
         }
-        if let Some(trouble) = node.acute_trouble("xen-keeper") {
+        if let Some(trouble) = node.present_trouble("xen-keeper") {
             return Some(trouble.describe("xen-keeper", host));
         }
         report.missing.contains(&Part::Watchdog).then(|| format!("{host} lacks the watchdog device of cluster.conf"))
@@ -81,15 +82,22 @@ impl Situation {
 
     /// As [`Self::unready`], with the reasons that concern only this domain.
     pub(crate) fn unready_for(&self, host: &str, domain: &str, enrolment: &Enrolment) -> Option<String> {
-        let unplugged = || self.unplugged(enrolment, host).map(|bridge| format!("{bridge} has no link on {host}"));
-        self.unready(host).or_else(|| self.unkept(host, domain)).or_else(unplugged)
+        if let Some(why) = self.unready(host) {
+            return Some(why);
+        }
+        if let Some(why) = self.vg_keeper_trouble(host, domain) {
+            return Some(why);
+        }
+        let bridge = self.unplugged(enrolment, host)?;
+        Some(format!("{bridge} has no link on {host}"))
     }
 
-    /// Why the domain's mirror could not go on without a copy on `host`.
-    pub(crate) fn unkept(&self, host: &str, domain: &str) -> Option<String> {
+    /// What is wrong with the vg-keeper of `host`, if the domain has a mirror. Without vg-keeper, a mirror on that host could
+    /// not go on after the loss of a copy.
+    pub(crate) fn vg_keeper_trouble(&self, host: &str, domain: &str) -> Option<String> {
         let is_mirrored = self.copies.get(domain).is_some_and(|copies| !copies.is_empty());
         let is_missing = self.report(host)?.missing.contains(&Part::VgKeeper);
-        let trouble = if is_missing { Trouble::Gone } else { self.nodes.get(host)?.acute_trouble("vg-keeper")? };
+        let trouble = if is_missing { Trouble::Gone } else { self.nodes.get(host)?.present_trouble("vg-keeper")? };
         is_mirrored.then(|| trouble.describe("vg-keeper", host))
     }
 

@@ -1,7 +1,8 @@
-//! Plans rebuilds: which lost copies get new extents now, and on which hosts.
+//! Plans *rebuilds*: when a copy of a mirror is lost with its disk or its host, a new one is made on the disks of another host.
+//! This file decides which copies are rebuilt now, and where.
 //!
 //! Every host computes the same list, and the host of a domain carries out that domain's part. A mirrored volume that no
-//! running domain has stands for itself, and the host with its copy in sync acts for it. The list is not stored.
+//! running domain has is listed under its own name, and the host with its copy in sync acts for it. The list is not stored.
 //! A rebuild that has begun shows in the group's metadata and in the record of the copy, so it is never begun twice.
 
 use std::cell::LazyCell;
@@ -49,12 +50,17 @@ pub enum Outlook {
     Waits(u64),
     /// The rebuild waits until other rebuilds on the same disks are done.
     Queued,
+    /// The copy's host, which is named, is in maintenance.
     Maintenance(String),
     /// The rebuild must be started manually.
     ByHand,
+    /// The domain does not run.
     Stopped,
+    /// No copy in sync can be reached.
     NoSource,
+    /// No other host has a disk in the group.
     NoHost,
+    /// No other host has enough free space.
     NoRoom,
     /// The guest does the mirroring, so only the guest can add a member to the mirror.
     GuestOnly,
@@ -86,7 +92,7 @@ impl fmt::Display for Outlook {
 }
 
 /// A missing copy for which no destination host has been chosen yet.
-struct Lack<'a> {
+struct MissingCopy<'a> {
     domain: &'a str,
     enrolment: Option<&'a Enrolment>,
     volume: &'a str,
@@ -109,6 +115,7 @@ struct Lack<'a> {
 struct Load<'a> {
     reads: BTreeMap<&'a str, usize>,
     writes: BTreeMap<&'a str, usize>,
+    /// The allocated bytes, by the group's id and the host.
     given: BTreeMap<(&'a str, &'a str), u64>,
     /// The mirrors (domain and id) that get a copy in this plan. A second copy waits until the first is recorded.
     mirrors: BTreeSet<(&'a str, &'a str)>,
@@ -130,7 +137,7 @@ impl Situation {
         let mut load = Load::default();
         let exists = |domain: &&String| self.held.contains_key(*domain) || self.domains.contains_key(*domain);
         for domain in self.copies.keys().filter(exists).chain(self.loose.keys()) {
-            self.find_lacks(domain, now, ordered == Some(domain), &mut lacks, &mut load);
+            self.find_missing_copies(domain, now, ordered == Some(domain), &mut lacks, &mut load);
         }
         lacks.sort_by_key(|lack| {
             (lack.sources.len(), lack.enrolment.map_or(u32::MAX, |it| it.class), lack.size, lack.domain)
@@ -158,9 +165,11 @@ impl Situation {
     #[must_use]
     pub fn rebuilder(&self, owner: &str) -> Option<&str> {
         let mut legs = self.loose.get(owner).into_iter().flatten();
-        let source =
-            legs.find(|leg| leg.is_in_sync() && self.is_member(&leg.home) && !self.is_away(leg)).map(|leg| &*leg.home);
-        source.or_else(|| self.held.get(owner).map(|holder| &*holder.node).filter(|host| self.is_member(host)))
+        if let Some(source) = legs.find(|leg| leg.is_in_sync() && self.is_member(&leg.home) && !self.is_away(leg)) {
+            return Some(&source.home);
+        }
+        let holder = self.held.get(owner)?;
+        if self.is_member(&holder.node) { Some(&holder.node) } else { None }
     }
 
     /// Whether the last try to begin a rebuild of this domain or volume has failed.
@@ -200,12 +209,12 @@ impl Situation {
     }
 
     /// Adds the missing copies of one domain to `lacks`, and its resyncs to `load`.
-    fn find_lacks<'a>(
+    fn find_missing_copies<'a>(
         &'a self,
         domain: &'a str,
         now: u64,
         is_ordered: bool,
-        lacks: &mut Vec<Lack<'a>>,
+        lacks: &mut Vec<MissingCopy<'a>>,
         load: &mut Load<'a>,
     ) {
         let loose = self.loose.get(domain);
@@ -223,7 +232,7 @@ impl Situation {
             } else {
                 None
             };
-            Lack { domain, enrolment, volume, lost: None, id, array: id, size, taken, sources, obstacle }
+            MissingCopy { domain, enrolment, volume, lost: None, id, array: id, size, taken, sources, obstacle }
         };
 
         if wanted.is_some_and(|wanted| wanted > 1) {
@@ -257,7 +266,7 @@ impl Situation {
             let lack_of = |copy: &'a Copy, lost: Option<&Copy>| {
                 let others = copies.iter().filter(|other| lost.is_none_or(|lost| other.id != lost.id));
                 let taken = others.map(|other| other.home.as_str()).collect();
-                Lack { array: &copy.array, ..lack(volume_of(copy), &copy.id, size, taken, sources.clone()) }
+                MissingCopy { array: &copy.array, ..lack(volume_of(copy), &copy.id, size, taken, sources.clone()) }
             };
             let missing = wanted.unwrap_or(copies.len()).saturating_sub(working.len());
             for copy in lost.iter().take(missing) {
@@ -268,14 +277,14 @@ impl Situation {
                     None if !is_ordered => self.delay(copy, after, now),
                     obstacle => obstacle,
                 };
-                lacks.push(Lack { lost: Some(copy), obstacle, ..lack });
+                lacks.push(MissingCopy { lost: Some(copy), obstacle, ..lack });
             }
             // A leg is added only to a mirror that is in sync, and one at a time.
             if missing > 0 && sources.len() == copies.len() {
                 let lack = lack_of(copies[0], None);
                 let is_guests = lack.volume == copies[0].volume;
                 let obstacle = if is_guests { Some(Outlook::GuestOnly) } else { lack.obstacle };
-                lacks.push(Lack { obstacle, ..lack });
+                lacks.push(MissingCopy { obstacle, ..lack });
             }
         }
     }
@@ -304,7 +313,7 @@ impl Situation {
     }
 
     /// The hosts that could take the copy, each with its free bytes.
-    fn destinations<'a>(&'a self, lack: &Lack<'a>, load: &Load<'a>) -> Result<Vec<(&'a str, u64)>, Outlook> {
+    fn destinations<'a>(&'a self, lack: &MissingCopy<'a>, load: &Load<'a>) -> Result<Vec<(&'a str, u64)>, Outlook> {
         let group = group_of(lack.id);
         let is_fit =
             |host: &str| self.is_member(host) && !self.nodes[host].is_in_maintenance() && !lack.taken.contains(&host);
@@ -324,7 +333,7 @@ impl Situation {
     /// Chooses the host with the most free disk space. Hosts that could also run the domain are preferred.
     fn choose<'a>(
         &self,
-        lack: &Lack<'a>,
+        lack: &MissingCopy<'a>,
         mut hosts: Vec<(&'a str, u64)>,
         board: &Board<'_>,
         load: &mut Load<'a>,

@@ -27,13 +27,17 @@ impl Situation {
     pub fn next_try(&self, domain: &str) -> Option<(&str, u64)> {
         let pausing = self.member_reports().filter(|(_, report)| report.refused.contains_key(domain));
         let available = pausing.filter(|(host, _)| !self.is_in_maintenance(host));
-        available.filter_map(|(host, report)| Some((host, *report.retries.get(domain)?))).min_by_key(|(_, time)| *time)
+        let tries = available.filter_map(|(host, report)| report.retries.get(domain).map(|time| (host, *time)));
+        tries.min_by_key(|(_, time)| *time)
     }
 
     /// A host that waits before its next try to start the domain, and the reason.
     #[must_use]
     pub fn refusal(&self, domain: &str) -> Option<(&str, &str)> {
-        self.member_reports().find_map(|(host, report)| Some((host, report.refused.get(domain)?.why.as_str())))
+        self.member_reports().find_map(|(host, report)| {
+            let refusal = report.refused.get(domain)?;
+            Some((host, refusal.why.as_str()))
+        })
     }
 
     /// Why the host is the last choice for domains. `None`: it is not.
@@ -49,6 +53,6 @@ impl Situation {
 
     fn member_reports(&self) -> impl Iterator<Item = (&str, &Report)> {
         let members = self.nodes.keys().filter(|host| self.is_member(host));
-        members.filter_map(|host| Some((host.as_str(), self.report(host)?)))
+        members.filter_map(|host| self.report(host).map(|report| (host.as_str(), report)))
     }
 }

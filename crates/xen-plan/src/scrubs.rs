@@ -1,4 +1,5 @@
-//! Which copies a scrub compares, and which host does it.
+//! A *scrub* reads all copies of a domain's mirrors and compares them, to find damage before a copy is needed. This file says
+//! which copies those are, and which host does the scrub.
 
 use nines_proto::records::copies::Copy;
 

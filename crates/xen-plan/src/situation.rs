@@ -67,6 +67,7 @@ pub struct Holder {
     pub moving: bool,
 }
 
+/// A snapshot of the cluster, read from the status, the keys and the locks of cluster-join. All decisions are made from it.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Situation {
     /// This host's name.
@@ -100,17 +101,27 @@ pub struct Situation {
     pub loose: BTreeMap<String, Vec<Copy>>,
     /// The paused twins that could take the places of their guests.
     pub twins: BTreeMap<String, Twin>,
+    /// Why xen-standby could not give a domain its twin.
     pub twinless: BTreeMap<String, NoTwin>,
+    /// The result of each domain's last scrub.
     pub scrubs: BTreeMap<String, Scrub>,
     /// The clustered volume groups, by their ids.
     pub groups: BTreeMap<String, Group>,
     /// Which disks each host reads, by the id of the group.
     pub reach: BTreeMap<String, Views>,
+    /// Which host is to start which domain.
     pub plan: Keyed<Plan>,
     /// Keys of nodes that are not in cluster.conf any more, and of domains that are not enrolled, with their revisions.
     pub strays: Vec<(String, u64)>,
     /// Keys that cannot be read, and why.
     pub unreadable: Vec<String>,
+}
+
+/// Parses the entry's value into `map`. Unlike [`Situation::parse`], this silently skips a value that cannot be read.
+fn insert_if_readable<T: DeserializeOwned>(map: &mut BTreeMap<String, T>, name: &str, entry: &KeyEntry) {
+    if let Ok(value) = serde_json::from_str(&entry.value) {
+        map.insert(name.to_owned(), value);
+    }
 }
 
 impl Situation {
@@ -241,13 +252,13 @@ impl Situation {
             self.copies.insert(name.to_owned(), record.with_legs(mirrors).copies);
             self.singles.insert(name.to_owned(), record.singles);
         } else if let Some(name) = key.strip_prefix(keys::TWINS) {
-            self.twins.extend(serde_json::from_str(&entry.value).map(|twin| (name.to_owned(), twin)));
+            insert_if_readable(&mut self.twins, name, entry);
         } else if let Some(name) = key.strip_prefix(keys::NO_TWIN) {
-            self.twinless.extend(serde_json::from_str(&entry.value).map(|told| (name.to_owned(), told)));
+            insert_if_readable(&mut self.twinless, name, entry);
         } else if let Some(name) = key.strip_prefix(keys::SCRUBS) {
-            self.scrubs.extend(serde_json::from_str(&entry.value).map(|scrub| (name.to_owned(), scrub)));
+            insert_if_readable(&mut self.scrubs, name, entry);
         } else if let Some(id) = key.strip_prefix(keys::GROUPS) {
-            self.groups.extend(serde_json::from_str(&entry.value).map(|group| (id.to_owned(), group)));
+            insert_if_readable(&mut self.groups, id, entry);
         } else if let Some(name) = key.strip_prefix(keys::HOST) {
             let value = self.parse::<Report>(entry).unwrap_or_default().without_outdated();
             match self.nodes.get_mut(name) {
@@ -268,6 +279,7 @@ impl Situation {
         }
     }
 
+    /// `None`: the value cannot be read, which is noted in [`Self::unreadable`].
     fn parse<T: DeserializeOwned>(&mut self, entry: &KeyEntry) -> Option<T> {
         match serde_json::from_str(&entry.value) {
             Ok(value) => Some(value),
@@ -373,13 +385,15 @@ impl Situation {
     /// Whether `stop` or `restart` waits for the end of the domain's present run.
     #[must_use]
     pub fn is_asked_to_end(&self, name: &str) -> bool {
-        self.held.get(name).zip(self.domains.get(name)).is_some_and(|(holder, it)| it.value.asked == Some(holder.since))
+        let Some(holder) = self.held.get(name) else { return false };
+        // The request names the run by the time at which its lock was taken.
+        self.domains.get(name).is_some_and(|enrolled| enrolled.value.asked == Some(holder.since))
     }
 
     /// The domains that should run, but whose lock no host holds.
     pub fn waiting(&self) -> impl Iterator<Item = (&str, &Enrolment)> {
         let names = self.domains.keys().filter(|name| !self.held.contains_key(*name));
-        names.filter_map(|name| Some((name.as_str(), self.wanted(name)?)))
+        names.filter_map(|name| self.wanted(name).map(|enrolment| (name.as_str(), enrolment)))
     }
 
     /// A hash of all that enrolled domains need of their hosts. It changes when these needs change.

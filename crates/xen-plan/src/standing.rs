@@ -1,4 +1,5 @@
-//! How an enrolled domain stands: whether it runs, and if not, why.
+//! The *standing* of an enrolled domain: whether it runs, and if not, why. All commands that show a domain's state get it
+//! from here, so that they use the same words.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Where a domain that is enrolled with `--standby` has its paused twin.
+//! A domain that is enrolled with `--standby` has a *twin*: a paused copy on another host, which takes over without a boot.
+//! This file chooses the twin's host, and says when a twin has to go, or why there is none.
 
 use crate::place::Board;
 use crate::situation::Situation;
@@ -41,8 +42,13 @@ impl Situation {
     /// Why a domain that wants a twin has none.
     #[must_use]
     pub fn why_twinless(&self, domain: &str) -> String {
-        let told = self.twinless.get(domain).filter(|told| self.is_on(domain, &told.host)).map(|told| told.why.clone());
-        self.twin_host(domain).err().or(told).unwrap_or_else(|| "see the log of xen-standby on its host".into())
+        if let Err(why) = self.twin_host(domain) {
+            return why;
+        }
+        match self.twinless.get(domain) {
+            Some(record) if self.is_on(domain, &record.host) => record.why.clone(),
+            _ => "see the log of xen-standby on its host".into(),
+        }
     }
 
     /// Whether the domain has its memory on `node` already.

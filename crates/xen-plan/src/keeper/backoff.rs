@@ -15,9 +15,9 @@ pub struct Backoff {
     until: Duration,
     /// `until` in seconds since 1970. It is computed once for each pause, because each change is a new report.
     announced: Option<u64>,
-    /// The revision of the domain's enrolment at the first look.
+    /// The revision of the domain's enrolment at the first call of [`Self::update`].
     revision: Option<u64>,
-    /// The members of the cluster at the last look.
+    /// The members of the cluster at the last call of [`Self::update`].
     members: Option<BTreeSet<String>>,
 }
 
@@ -37,6 +37,7 @@ impl Backoff {
         }
     }
 
+    /// Whether this host still has to wait.
     pub fn pauses(&self, now: Duration) -> bool {
         now < self.until
     }

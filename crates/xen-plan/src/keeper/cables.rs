@@ -1,6 +1,8 @@
-//! Migrates domains away while one of their bridges has no link on this host, or while this host reaches fewer disks
-//! than the others. The cause is written to the domain's ledger before the move begins. The domains do not move back by
-//! themselves.
+//! Migrates domains away from this host when a network fault cuts them off here, and another host does not have that fault.
+//! There are two such faults: one of the domain's bridges has no link, or this host reaches fewer disks than the others.
+//!
+//! The keeper first waits, in case the fault is brief. It then records the move and its cause in the domain's ledger (its
+//! record of outages), and begins the migration once that write is visible. The domains do not move back by themselves.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -21,73 +23,89 @@ const STORAGE_DELAY: Duration = Duration::from_secs(30);
 /// The retry state of a domain that is cut off on this host, and would not be on another host.
 #[derive(Debug, Clone)]
 struct CutOff {
-    /// The bridge without a link, or [`STORAGE`].
+    /// The name of the bridge without a link, or the word [`STORAGE`] if this host misses disks. The ledger stores it so.
     cause: String,
-    /// When the next move may begin.
+    /// When the next move may begin, as this host's uptime.
     due: Duration,
+    /// How many migrations have been begun.
     tries: u32,
-    /// The timestamp with which the next migration is recorded in the ledger.
-    time: Option<u64>,
+    /// The timestamp with which the next migration is recorded in the ledger. `None` until that migration is due.
+    ledger_time: Option<u64>,
 }
 
 /// Why a domain is cut off on this host, and a host where it would not be.
 #[derive(Debug, Clone, Copy)]
-struct WayOut<'a> {
+struct Evacuation<'a> {
     cause: &'a str,
     to: &'a str,
 }
 
+/// The part of the keeper that moves domains away from a network fault.
 #[derive(Debug, Clone, Default)]
-pub struct Cables(BTreeMap<String, CutOff>);
+pub struct Cables {
+    /// By the domain's name.
+    cut_off: BTreeMap<String, CutOff>,
+}
 
 impl Cables {
+    /// Whether a timer runs, so that the keeper must decide again soon.
     pub fn counts_time(&self) -> bool {
-        !self.0.is_empty()
+        !self.cut_off.is_empty()
     }
 
-    /// Decides on the next migration. Only one runs at a time, and none begins unless `may_move`.
+    /// Returns the next step for one domain: first the write to its ledger, and at a later call its migration. Only one
+    /// migration runs at a time, and none begins unless `may_move`.
     pub fn decide(&mut self, view: View<'_>, may_move: bool) -> Option<Decision> {
         let situation = view.situation;
-        let ways = ways_out(view);
-        self.0.retain(|domain, cut| ways.get(domain).is_some_and(|way| way.cause == cut.cause));
-        for (domain, way) in &ways {
-            let delay = if way.cause == STORAGE { STORAGE_DELAY } else { LINK_DOWN_DELAY };
-            let cut = CutOff { cause: way.cause.into(), due: view.now + delay, tries: 0, time: None };
-            self.0.entry((*domain).clone()).or_insert(cut);
-        }
-
+        let evacuations = evacuations(view);
+        self.update_timers(view.now, &evacuations);
         if !may_move || view.work.moves() > 0 {
             return None;
         }
-        let (domain, cut) = self.0.iter_mut().find(|(domain, cut)| cut.due <= view.now && movable(view, domain))?;
-        let WayOut { cause, to } = ways[domain];
-        let time = *cut.time.get_or_insert(view.here.time);
+
+        let (domain, cut) =
+            self.cut_off.iter_mut().find(|(domain, cut)| cut.due <= view.now && movable(view, domain))?;
+        let Evacuation { cause, to } = evacuations[domain];
+        let time = *cut.ledger_time.get_or_insert(view.here.time);
         let cable_move = Some(CableMove { time, from: situation.node.clone(), to: to.into(), bridge: cause.into() });
         let (revision, ledger) = match situation.ledgers.get(domain) {
             Some(ledger) => (ledger.revision, ledger.value.clone()),
             None => (0, Ledger::begin(time)),
         };
-        if ledger.cable_move != cable_move {
-            let change = Change::Ledger { domain: domain.clone(), now: Box::new(Ledger { cable_move, ..ledger }) };
+        let is_recorded = ledger.cable_move == cable_move;
+        if !is_recorded {
+            let updated = Box::new(Ledger { cable_move, ..ledger });
+            let change = Change::Ledger { domain: domain.clone(), now: updated };
             return Some(Decision::Write { change, revision });
         }
 
+        // If this migration fails, the next one waits for longer, and is recorded again.
         cut.due = view.now + growing_pause(LINK_DOWN_DELAY, cut.tries);
         cut.tries += 1;
-        cut.time = None;
+        cut.ledger_time = None;
         Some(Decision::Move { domain: domain.clone(), to: to.into() })
+    }
+
+    /// Starts a timer for each domain that is newly cut off. A timer ends when its cause does, or when no host is better.
+    fn update_timers(&mut self, now: Duration, evacuations: &BTreeMap<&String, Evacuation<'_>>) {
+        self.cut_off.retain(|domain, cut| evacuations.get(domain).is_some_and(|it| it.cause == cut.cause));
+        for (&domain, evacuation) in evacuations {
+            let delay = if evacuation.cause == STORAGE { STORAGE_DELAY } else { LINK_DOWN_DELAY };
+            let cut = CutOff { cause: evacuation.cause.into(), due: now + delay, tries: 0, ledger_time: None };
+            self.cut_off.entry(domain.clone()).or_insert(cut);
+        }
     }
 }
 
 /// This host's domains that are cut off here, and would not be on another host.
-fn ways_out(view: View<'_>) -> BTreeMap<&String, WayOut<'_>> {
+fn evacuations(view: View<'_>) -> BTreeMap<&String, Evacuation<'_>> {
     // A host in maintenance migrates all its domains away anyway.
     if view.is_in_maintenance() {
         return BTreeMap::new();
     }
     let situation = view.situation;
     let board = LazyCell::new(|| Board::new(situation));
-    let mut ways = BTreeMap::new();
+    let mut found = BTreeMap::new();
     for domain in view.here.domains.keys() {
         let Some(enrolment) = situation.wanted(domain) else { continue };
         let cause = match enrolment.bridges().find(|bridge| view.here.unplugged.contains(*bridge)) {
@@ -102,8 +120,8 @@ fn ways_out(view: View<'_>) -> BTreeMap<&String, WayOut<'_>> {
                 || (cause == STORAGE && situation.is_odd_for(domain, node))
         };
         if let Some(to) = board.choose_except(domain, enrolment, is_no_better) {
-            ways.insert(domain, WayOut { cause, to });
+            found.insert(domain, Evacuation { cause, to });
         }
     }
-    ways
+    found
 }

@@ -9,12 +9,12 @@ use nines_proto::records::outages::CLOCKS;
 
 use super::View;
 
-/// A new report's time is compared only if the previous look was this recent. Otherwise the report may be old.
+/// A new report's time is compared only if the previous comparison was this recent. Otherwise the report may be old.
 const MAX_LOOK_GAP: Duration = Duration::from_secs(20);
 /// A report is written at least this often, in seconds, so that a clock that drifts is noticed.
 const REPORT_PERIOD: u64 = 86_400;
 /// The longest time between two reports, in seconds, while another host says that this host's clock differs.
-const DOUBTED_REPORT_PERIOD: u64 = 600;
+const SKEWED_REPORT_PERIOD: u64 = 600;
 
 /// This host's two clocks at one moment.
 #[derive(Debug, Clone, Copy)]
@@ -26,12 +26,14 @@ struct Reading {
 
 #[derive(Debug, Clone, Default)]
 pub struct Clocks {
+    /// This host's clocks at the last comparison.
     last_look: Option<Reading>,
-    /// The time in each host's report at that look.
+    /// The time in each host's report at that comparison.
     times: BTreeMap<String, Option<u64>>,
+    /// The seconds by which each other host's clock is ahead of ours, if they differ by more than [`CLOCKS`].
     ahead: BTreeMap<String, i64>,
     /// The time in this host's report when its clock last jumped. While the report has this time, a new one is due.
-    was_set: Option<u64>,
+    report_time_at_jump: Option<u64>,
 }
 
 impl Clocks {
@@ -43,11 +45,12 @@ impl Clocks {
     /// Whether the other hosts need a new report with this host's time. `own` is its present report.
     pub fn is_due(&self, view: View<'_>, own: &Report) -> bool {
         let mut reports = view.situation.nodes.values().filter_map(|node| node.report.as_ref());
-        let is_doubted = reports.any(|report| report.value.clocks.contains_key(&view.situation.node));
-        let period = if is_doubted { DOUBTED_REPORT_PERIOD } else { REPORT_PERIOD };
-        own.time.is_none_or(|time| time.abs_diff(view.here.time) >= period || self.was_set == Some(time))
+        let is_reported_as_skewed = reports.any(|report| report.value.clocks.contains_key(&view.situation.node));
+        let period = if is_reported_as_skewed { SKEWED_REPORT_PERIOD } else { REPORT_PERIOD };
+        own.time.is_none_or(|time| time.abs_diff(view.here.time) >= period || self.report_time_at_jump == Some(time))
     }
 
+    /// Compares the time of each new report with this host's clock, and notices if that clock has jumped.
     pub fn compare(&mut self, view: View<'_>) {
         let situation = view.situation;
         let time = view.here.time;
@@ -58,7 +61,7 @@ impl Clocks {
             let passed = view.now.saturating_sub(last.uptime);
             let has_jumped = last.time.saturating_add(passed.as_secs()).abs_diff(time) > CLOCKS / 2;
             if has_jumped {
-                self.was_set = reported_time(&situation.node);
+                self.report_time_at_jump = reported_time(&situation.node);
                 self.ahead.clear();
             }
             for (name, theirs) in &times {

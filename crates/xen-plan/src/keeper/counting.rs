@@ -1,5 +1,8 @@
-//! Records the outages of enrolled domains, and their reasons. The keeper of the domain's host records them. If that
-//! host is lost, or no host holds the domain's lock, the keeper that writes the plan records them.
+//! Records the outages of enrolled domains, and their reasons, in each domain's *ledger*. The availability that
+//! `cluster-stat` shows is computed from the ledgers.
+//!
+//! The keeper of the domain's host writes the ledger. If that host is lost, or no host holds the domain's lock, the keeper
+//! that writes the plan does.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -33,6 +36,7 @@ enum Seen {
     InBoot(u64),
 }
 
+/// The loss of a host.
 #[derive(Debug, Clone)]
 struct Loss {
     /// The id of the boot in which the host was lost.
@@ -41,6 +45,7 @@ struct Loss {
     since: u64,
 }
 
+/// An attempt to write a ledger.
 #[derive(Debug, Clone, Copy)]
 struct Attempt {
     /// The revision that the write should replace.
@@ -87,8 +92,9 @@ impl Counting {
         let situation = view.situation;
         self.holders.retain(|domain, _| situation.domains.contains_key(domain));
         self.tried.retain(|domain, _| situation.domains.contains_key(domain));
-        let is_first = situation.is_first_planner();
+        let is_first_planner = situation.is_first_planner();
         let board = LazyCell::new(|| Board::new(situation));
+        // The state of a waiting domain for which the plan has found no host.
         let hindered = |domain: &str, enrolment: &Enrolment| match situation.plan.value.starts.get(domain) {
             None if board.lacks_room(domain, enrolment) => Some(Seen::Down(view.here.time, Why::NoRoom)),
             None if is_planned(situation, domain) && board.choose(domain, enrolment).is_none() => Some(Seen::Stuck),
@@ -103,9 +109,15 @@ impl Counting {
             let revision = ledger.map_or(0, |ledger| ledger.revision);
             let ledger = ledger.map(|ledger| &ledger.value);
             self.waits |= ledger.is_some_and(|ledger| ledger.open.is_some()) && view.is_here(domain);
-            let seen = hung(view, hangs, domain)
-                .or_else(|| held_up(view, *published.get(domain)?, domain))
-                .or_else(|| self.see(view, domain, is_first, hindered));
+            let mut seen = hung(view, hangs, domain);
+            if seen.is_none()
+                && let Some(hang) = published.get(domain)
+            {
+                seen = stalled_start(view, *hang, domain);
+            }
+            if seen.is_none() {
+                seen = self.see(view, domain, is_first_planner, hindered);
+            }
             if let Some(now) = seen.and_then(|seen| next_ledger(view, domain, ledger, seen)) {
                 let tried = self.tried.get(domain);
                 let was_refused = tried.is_some_and(|it| it.revision == revision && view.now < it.at + RETRY_DELAY);
@@ -130,7 +142,7 @@ impl Counting {
         &self,
         view: View<'_>,
         domain: &str,
-        is_first: bool,
+        is_first_planner: bool,
         hindered: impl Fn(&str, &Enrolment) -> Option<Seen>,
     ) -> Option<Seen> {
         let situation = view.situation;
@@ -150,7 +162,7 @@ impl Counting {
                     Some(Seen::Down(view.signs(domain).end_began(ledger, time), why(*cause)))
                 }
             },
-            _ if !is_first => None,
+            _ if !is_first_planner => None,
             Some(holder) => self.lost_with(situation, &holder.node, None),
             None => Some(match situation.domains.get(domain).map(|enrolled| &enrolled.value)? {
                 // Record the original cause before `NoRoom`, because only that cause has the start time of the outage.
@@ -204,7 +216,7 @@ fn hung(view: View<'_>, hangs: &Hangs, domain: &str) -> Option<Seen> {
 }
 
 /// The outage of a domain whose `start` or `restart` stands still. That is not planned, even if its end was.
-fn held_up(view: View<'_>, hang: Hang, domain: &str) -> Option<Seen> {
+fn stalled_start(view: View<'_>, hang: Hang, domain: &str) -> Option<Seen> {
     let situation = view.situation;
     let is_due =
         view.work.is_starting(domain) || (situation.wanted(domain).is_some() && situation.is_asked_to_end(domain));
@@ -233,8 +245,16 @@ fn next_ledger(view: View<'_>, domain: &str, ledger: Option<&Ledger>, seen: Seen
             let now = Ledger { place, failover: view.situation.failover(domain), ..now };
             (Some(&now) != ledger).then_some(now)
         }
-        Seen::Stuck => Some(ledger?.up(view.here.time).down(view.here.time, Why::Unknown)),
-        Seen::InBoot(from) => Some(signs::stuck(ledger?, from)).filter(|now| Some(now) != ledger),
+        // End the planned outage, and begin one that is not planned.
+        Seen::Stuck => {
+            let ended = ledger?.up(view.here.time);
+            Some(ended.down(view.here.time, Why::Unknown))
+        }
+        Seen::InBoot(from) => {
+            let ledger = ledger?;
+            let now = signs::stuck(ledger, from);
+            if now == *ledger { None } else { Some(now) }
+        }
         Seen::Down(from, why) => {
             // There may be no ledger yet: the guest or its host can fail during the first boot.
             let first = matches!(why, Why::Host | Why::Crash).then(|| Ledger::begin(from));

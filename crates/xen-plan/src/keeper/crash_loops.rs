@@ -1,5 +1,5 @@
-//! A guest that keeps crashing is restarted here only after growing pauses. Meanwhile another host may take it, because
-//! the cause may be this host, such as its memory.
+//! Handles a *crash loop*: a guest that keeps crashing is restarted on this host only after growing pauses. Meanwhile
+//! another host may take it, because the cause may be this host, such as its memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -41,7 +41,9 @@ enum Run {
 #[derive(Debug, Clone, Default)]
 pub struct CrashLoops {
     loops: BTreeMap<String, CrashLoop>,
+    /// The crash loops of this host's previous keeper have been taken over.
     has_adopted: bool,
+    /// The host's uptime at the last update.
     now: Duration,
 }
 
@@ -114,6 +116,7 @@ impl CrashLoop {
         }
     }
 
+    /// Updates where the guest runs, and since when.
     fn follow(&mut self, view: View<'_>, domain: &str) {
         self.run = match self.run {
             Run::Here { since } if view.runs_here(domain) => Run::Here { since },

@@ -14,7 +14,7 @@ pub struct Departed {
     /// For each domain, the host that held its lock at the last look.
     holders: BTreeMap<String, String>,
     /// Domains that may still run on a host that has left the cluster, each with that host.
-    doubtful: BTreeMap<String, String>,
+    may_still_run: BTreeMap<String, String>,
 }
 
 impl Departed {
@@ -26,16 +26,17 @@ impl Departed {
         };
         let held = situation.held.iter().map(|(domain, holder)| (domain.clone(), holder.node.clone())).collect();
         let former = std::mem::replace(&mut self.holders, held);
-        self.doubtful.extend(former.into_iter().filter(|(_, node)| has_left(node)));
-        self.doubtful.retain(|domain, _| situation.wanted(domain).is_some() && !situation.held.contains_key(domain));
-        self.doubtful
+        self.may_still_run.extend(former.into_iter().filter(|(_, node)| has_left(node)));
+        self.may_still_run
+            .retain(|domain, _| situation.wanted(domain).is_some() && !situation.held.contains_key(domain));
+        self.may_still_run
             .iter()
             .filter_map(|(domain, node)| give_up(situation, domain, Reason::LeftWith { node: node.clone() }))
             .collect()
     }
 
     /// Domains that must not be started, and the hosts where they may run.
-    pub fn doubtful(&self) -> &BTreeMap<String, String> {
-        &self.doubtful
+    pub fn may_still_run(&self) -> &BTreeMap<String, String> {
+        &self.may_still_run
     }
 }

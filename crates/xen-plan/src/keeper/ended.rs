@@ -26,7 +26,7 @@ pub struct Ended {
     /// For each crashed domain, the times at which this keeper has restarted it.
     restarts: BTreeMap<String, Vec<Duration>>,
     /// For each domain, how often releasing its lock or its volumes has failed.
-    stuck: BTreeMap<String, u32>,
+    failed_releases: BTreeMap<String, u32>,
 }
 
 impl Ended {
@@ -44,7 +44,7 @@ impl Ended {
 
     /// Whether the lock or the volumes of an ended domain could not be released.
     pub fn is_stuck(&self, domain: &str) -> bool {
-        self.stuck.contains_key(domain)
+        self.failed_releases.contains_key(domain)
     }
 
     /// Whether the domain has had all its quick restarts on this host.
@@ -59,7 +59,7 @@ impl Ended {
         // Keep the state while a command runs: during a restart, xl already lists the domain as running.
         let is_pending = |domain: &String| cause_of_end(view, domain).is_some() || view.work.is_on(domain);
         self.since.retain(|domain, _| is_pending(domain));
-        self.stuck.retain(|domain, _| is_pending(domain));
+        self.failed_releases.retain(|domain, _| is_pending(domain));
         self.restarts.retain(|domain, times| {
             times.retain(|then| now.saturating_sub(*then) < RESTART_WINDOW);
             !times.is_empty() && situation.domains.contains_key(domain)
@@ -110,7 +110,8 @@ impl Ended {
         }
         let times = self.restarts.get(domain).map_or(0, Vec::len);
         // The pauses before further restarts are those of a crash loop, during which `may_start` is false.
-        RESTART_DELAYS.get(times).is_none_or(|pause| age >= *pause).then(start)
+        let has_paused = RESTART_DELAYS.get(times).is_none_or(|pause| age >= *pause);
+        has_paused.then(start)
     }
 
     /// Records the outcome of a start. A start counts as a restart if the domain had ended on this host.
@@ -123,7 +124,7 @@ impl Ended {
 
     /// Records a failure to release the domain's lock or volumes. Returns the delay before the retry.
     pub fn not_released(&mut self, domain: &str) -> Duration {
-        let times = self.stuck.entry(domain.to_owned()).or_default();
+        let times = self.failed_releases.entry(domain.to_owned()).or_default();
         *times += 1;
         growing_pause(RETRY_DELAY, *times - 1)
     }

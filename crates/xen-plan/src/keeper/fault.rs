@@ -21,8 +21,14 @@ impl Fault {
         &self.why
     }
 
+    /// The domains that run on this faulty host, for its report. With them, the next keeper can tell which domain is new.
+    /// `None`: the host is not faulty, or has too many domains.
     pub fn still_runs(&self) -> Option<BTreeSet<String>> {
-        self.known.as_ref().filter(|known| !self.why.is_empty() && known.len() <= MAX_LISTED).cloned()
+        let known = self.known.as_ref()?;
+        if self.why.is_empty() || known.len() > MAX_LISTED {
+            return None;
+        }
+        Some(known.clone())
     }
 
     /// `failed` are the domains whose start has failed here. If two of them run elsewhere, this host is at fault. The
@@ -55,9 +61,8 @@ impl Fault {
     /// has not listed them, none of those that are here counts as new.
     fn adopt(&mut self, view: View<'_>) -> BTreeSet<String> {
         let situation = view.situation;
-        let Some((report, own)) = situation.report(&situation.node).zip(situation.nodes.get(&situation.node)) else {
-            return BTreeSet::new();
-        };
+        let Some(report) = situation.report(&situation.node) else { return BTreeSet::new() };
+        let Some(own) = situation.nodes.get(&situation.node) else { return BTreeSet::new() };
         self.why.clone_from(&report.no_starts);
         if report.boot.as_ref().is_some_and(|boot| boot.id != own.boot) {
             return BTreeSet::new();

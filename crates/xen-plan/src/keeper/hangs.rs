@@ -14,7 +14,7 @@ use super::{Decision, View};
 const HANG_THRESHOLD: Duration = Duration::from_secs(10);
 /// Replaces [`HANG_THRESHOLD`] for the symptoms that every reboot has.
 const REBOOT_THRESHOLD: Duration = Duration::from_secs(60);
-/// A start that takes longer stands still.
+/// A start that takes longer than this counts as a hang.
 const START_THRESHOLD: Duration = Duration::from_secs(60);
 /// Such a start is still reported for this long after its end. If a disk is slow, vg-keeper needs a minute of the guest's
 /// writes to find it, and the check must not say OK in between.
@@ -30,6 +30,7 @@ pub struct Symptom {
     pub restartable: Option<u32>,
 }
 
+/// A symptom that is being watched. Times are the host's uptime.
 #[derive(Debug, Clone, Copy)]
 struct Case {
     symptom: Symptom,
@@ -162,15 +163,21 @@ impl Hangs {
         (age >= counts_after(hang)).then_some((hang, age))
     }
 
+    /// The hangs for this host's report, including the starts that take too long.
     pub fn published(&self, now: Duration) -> BTreeMap<String, Hang> {
-        let hung = self.cases.keys().filter_map(|domain| Some((domain.clone(), self.of(domain, now)?.0)));
-        let late = self
-            .starting
-            .iter()
-            .filter(|(domain, since)| now >= **since + START_THRESHOLD && self.of(domain, now).is_none());
-        let all = hung.chain(late.map(|(domain, _)| (domain.clone(), Hang::Starting)));
+        let mut all = Vec::new();
+        for domain in self.cases.keys() {
+            if let Some((hang, _age)) = self.of(domain, now) {
+                all.push((domain.clone(), hang));
+            }
+        }
+        for (domain, since) in &self.starting {
+            if now >= *since + START_THRESHOLD && self.of(domain, now).is_none() {
+                all.push((domain.clone(), Hang::Starting));
+            }
+        }
         // One cable cuts many domains off. One of them stands for all, so the rest must not crowd other hangs out.
-        let (mut offline, others): (Vec<_>, Vec<_>) = all.partition(|(_, hang)| *hang == Hang::Offline);
+        let (mut offline, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|(_, hang)| *hang == Hang::Offline);
         let example = offline.pop();
         example.into_iter().chain(others).chain(offline).take(MAX_PUBLISHED).collect()
     }

@@ -1,5 +1,7 @@
-//! The decisions of one keeper, from the cluster's situation and the state of its own host. Each evaluation is a
-//! "look". Between looks, the keeper remembers only timers and what it has tried.
+//! Decides what the keeper of one host does next, from the cluster's [`Situation`] and the state of its own host, [`Here`].
+//! Each call of [`Keeper::decide`] is a *look*. Between looks, the keeper remembers only timers and what it has tried.
+//!
+//! Each submodule handles one concern, such as starts, hangs or maintenance, and keeps its own timers.
 
 mod backoff;
 mod cables;
@@ -148,7 +150,7 @@ impl Decision {
     }
 }
 
-/// The new value of a key.
+/// The new value of a key. It is in the field `now`, where a variant has one.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
     Plan(Plan),
@@ -210,11 +212,12 @@ impl Outcome {
 /// The commands, migrations and pauses that are in progress for this host's domains.
 #[derive(Debug, Clone, Default)]
 struct Work {
+    /// The command that is under way for each domain.
     commands: BTreeMap<String, Decision>,
     /// For each domain whose lock is offered to another host, when this keeper first saw the offer.
     offered: BTreeMap<String, Duration>,
     /// For each domain, the time before which no command for it begins.
-    resting: BTreeMap<String, Duration>,
+    paused_until: BTreeMap<String, Duration>,
 }
 
 impl Work {
@@ -228,7 +231,7 @@ impl Work {
 
     /// Forgets the pauses that are over, and follows the offers of locks.
     fn update(&mut self, now: Duration, situation: &Situation) {
-        self.resting.retain(|_, until| *until > now);
+        self.paused_until.retain(|_, until| *until > now);
         let is_offered = |domain: &String| situation.held.get(domain).is_some_and(|holder| holder.moving);
         self.offered.retain(|domain, _| is_offered(domain));
         for domain in situation.held.keys().filter(|domain| is_offered(domain)) {
@@ -236,12 +239,14 @@ impl Work {
         }
     }
 
+    /// Whether a command is under way for the domain.
     fn is_on(&self, domain: &str) -> bool {
         self.commands.contains_key(domain)
     }
 
+    /// Whether a command for the domain may begin now.
     fn is_free(&self, domain: &str, now: Duration) -> bool {
-        !self.is_on(domain) && self.resting.get(domain).is_none_or(|until| *until <= now)
+        !self.is_on(domain) && self.paused_until.get(domain).is_none_or(|until| *until <= now)
     }
 
     fn is_starting(&self, domain: &str) -> bool {
@@ -383,7 +388,8 @@ impl Keeper {
         decisions.extend(starts::decide(view, &self.order, is_refused, &self.departed));
 
         let for_maintenance = self.moves.decide(view);
-        decisions.extend(self.cables.decide(view, for_maintenance.is_none()));
+        let may_move = for_maintenance.is_none();
+        decisions.extend(self.cables.decide(view, may_move));
         decisions.extend(for_maintenance);
         // Begin a rebuild only while no start or other new command is pending, because those are more urgent.
         if decisions.iter().all(|decision| decision.domain().is_none()) && self.work.starts() == 0 {
@@ -417,7 +423,7 @@ impl Keeper {
     /// Whether a timer is running, so that the keeper must look again soon. Otherwise it can wait for the next event.
     #[must_use]
     pub fn counts_time(&self) -> bool {
-        !self.work.resting.is_empty()
+        !self.work.paused_until.is_empty()
             || self.order.counts_time()
             || self.planning.counts_time()
             || self.refusals.counts_time()
@@ -454,7 +460,7 @@ impl Keeper {
         if outcome != Outcome::Done {
             let is_stuck = matches!(command, Decision::Release { .. });
             let rest = if is_stuck { self.ended.not_released(domain) } else { RETRY_DELAY };
-            self.work.resting.insert(domain.to_owned(), now + rest);
+            self.work.paused_until.insert(domain.to_owned(), now + rest);
         }
         match command {
             Decision::Start { .. } => {
@@ -478,7 +484,10 @@ fn growing_pause(first: Duration, number: u32) -> Duration {
 
 /// Marks a domain as given up for the reason `why`. `None`: the domain is not to run anyway.
 fn give_up(situation: &Situation, domain: &str, why: Reason) -> Option<Decision> {
-    let enrolled = situation.domains.get(domain).filter(|enrolled| enrolled.value.state == Wanted::Up)?;
+    let enrolled = situation.domains.get(domain)?;
+    if enrolled.value.state != Wanted::Up {
+        return None;
+    }
     let now = Box::new(Enrolment { state: Wanted::GivenUp, why, ..enrolled.value.clone() });
     Some(Decision::Write { change: Change::Enrolment { domain: domain.to_owned(), now }, revision: enrolled.revision })
 }

@@ -19,6 +19,7 @@ const OFFER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The reasons of all failed moves together have at most this many bytes, because the size of a key is limited.
 const MAX_REASONS_LENGTH: usize = 6 << 10;
 
+/// The move of a domain back to its former host.
 #[derive(Debug, Clone)]
 struct Return {
     to: String,
@@ -41,6 +42,7 @@ pub struct Moves {
 }
 
 impl Moves {
+    /// Records the outcome of a migration of `domain` to the host `to`.
     pub fn ended(&mut self, domain: &str, to: String, outcome: Outcome) {
         let returned = self.tries.remove(domain);
         let (Outcome::Refused(why) | Outcome::Failed(why)) = outcome else { return };
@@ -73,7 +75,10 @@ impl Moves {
     fn move_back(&mut self, view: View<'_>) -> Option<Decision> {
         let situation = view.situation;
         let nodes = situation.nodes.iter();
-        let over = nodes.filter_map(|(name, node)| Some((name, node.maintenance.as_ref().filter(|of| !of.value.on)?)));
+        let over = nodes.filter_map(|(name, node)| match &node.maintenance {
+            Some(maintenance) if !maintenance.value.on => Some((name, maintenance)),
+            _ => None,
+        });
         let mut over = over.peekable();
         if over.peek().is_none() && self.returning.is_empty() {
             return None;
@@ -147,7 +152,10 @@ impl Moves {
         // Domains whose moves have all failed come last. They move when an untried host can take them.
         let new = view.here.domains.keys().filter(|domain| !moves.contains_key(*domain));
         let mut left = new.chain(self.tried.keys()).filter(|domain| movable(view, domain));
-        left.find_map(|domain| note(domain, self.next_move(view, &board, domain)?))
+        left.find_map(|domain| {
+            let next = self.next_move(view, &board, domain)?;
+            note(domain, next)
+        })
     }
 
     /// The move to the best host not yet tried for this domain. Hosts to which another domain failed to move come last.
@@ -194,14 +202,15 @@ impl Moves {
     /// Whether `node` is ready to take the domain back. The first call begins the wait for the resync of its copies.
     fn can_return(&mut self, view: View<'_>, board: &Board<'_>, domain: &str, node: &str) -> bool {
         let situation = view.situation;
-        if situation.has_copy(domain, node, false) {
+        let has_stale_copy = situation.has_copy(domain, node, false);
+        if has_stale_copy {
             let since = *self.waiting.entry(domain.to_owned()).or_insert(view.now);
             if view.now.saturating_sub(since) < RESYNC_TIMEOUT {
                 return false;
             }
         }
-        let stranger = Enrolment::default();
-        let enrolment = situation.domains.get(domain).map_or(&stranger, |enrolled| &enrolled.value);
+        let not_enrolled = Enrolment::default();
+        let enrolment = situation.domains.get(domain).map_or(&not_enrolled, |enrolled| &enrolled.value);
         board.hindrance(domain, enrolment, node).is_none()
             && situation.fault(node).is_none()
             && situation.unplugged(enrolment, node).is_none()

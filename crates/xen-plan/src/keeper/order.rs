@@ -11,7 +11,7 @@ pub struct Order {
     /// The domains that should run but are down, and since when.
     down: BTreeMap<String, Duration>,
     /// Domains may start if their class is not higher than this number.
-    turn: u32,
+    highest_class: u32,
 }
 
 impl Order {
@@ -19,23 +19,23 @@ impl Order {
         let situation = view.situation;
         let now = view.now;
         self.down.retain(|domain, _| situation.wanted(domain).is_some() && !situation.is_started(domain));
-        self.turn = u32::MAX;
+        self.highest_class = u32::MAX;
         for domain in situation.domains.keys().filter(|domain| !situation.is_started(domain)) {
             let Some(enrolment) = situation.wanted(domain) else { continue };
             let since = *self.down.entry(domain.clone()).or_insert(now);
             // A guest that keeps crashing would hold the others' failovers up again and again.
             if now.saturating_sub(since) < Duration::from_secs(enrolment.delay) && !situation.has_crash_loop(domain) {
-                self.turn = self.turn.min(enrolment.class);
+                self.highest_class = self.highest_class.min(enrolment.class);
             }
         }
     }
 
     pub fn counts_time(&self) -> bool {
-        self.turn < u32::MAX
+        self.highest_class < u32::MAX
     }
 
     /// Whether domains of this class may start.
     pub fn may_start(&self, class: u32) -> bool {
-        class <= self.turn
+        class <= self.highest_class
     }
 }

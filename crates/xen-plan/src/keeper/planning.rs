@@ -1,5 +1,5 @@
-//! Writes the plan. All keepers compute the same plan. The host with the lowest id writes it at once. If that host
-//! fails to write it, the other hosts do, each a little later than the one before.
+//! Writes the plan, the key that says which host is to start which domain. All keepers compute the same plan. The host with
+//! the lowest id writes it at once. If that host fails to write it, the other hosts do, each a little later than the one before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::departed::Departed;
 use super::order::Order;
 use super::{Change, Decision, View};
-use crate::plan::Insight;
+use crate::plan::LocalInputs;
 use crate::situation::{Node, Situation};
 
 /// If the first host does not write a new plan, the others do it in turn. Each one waits this much longer than the one
@@ -19,12 +19,26 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// power cut all hosts boot, and the fastest host must not get all domains.
 const BOOT_GRACE: Duration = Duration::from_secs(60);
 
+/// A plan that this keeper wants to change.
+#[derive(Debug, Clone, Copy)]
+struct Outdated {
+    revision: u64,
+    since: Duration,
+}
+
+/// The planned starts that a host has not begun.
+#[derive(Debug, Clone)]
+struct Idle {
+    domains: Vec<String>,
+    /// When the host should have begun.
+    since: Duration,
+}
+
 #[derive(Debug, Clone, Default)]
 pub struct Planning {
-    /// The revision of the present plan, and since when this keeper has wanted to change the plan.
-    outdated: Option<(u64, Duration)>,
-    /// For each host that has not begun to start its planned domains: these domains, and when it should have begun.
-    idle: BTreeMap<String, (Vec<String>, Duration)>,
+    outdated: Option<Outdated>,
+    /// By the host's name.
+    idle: BTreeMap<String, Idle>,
     /// Since when each host is a member.
     joined: BTreeMap<String, Duration>,
 }
@@ -40,12 +54,12 @@ impl Planning {
         let started = started(view);
         let has_started = !started.is_empty();
         let cold = situation.waiting().map(|(domain, _)| domain).filter(|domain| situation.awaited(domain).is_some());
-        let insight = Insight {
+        let inputs = LocalInputs {
             started,
             stalled: self.stalled(view, order),
-            postponed: departed.doubtful().keys().cloned().chain(cold.map(str::to_owned)).collect(),
+            postponed: departed.may_still_run().keys().cloned().chain(cold.map(str::to_owned)).collect(),
         };
-        let next = situation.next_plan(&insight);
+        let next = situation.next_plan(&inputs);
         let revision = situation.plan.revision;
         if next == situation.plan.value {
             self.outdated = None;
@@ -53,11 +67,11 @@ impl Planning {
         }
 
         let since = match self.outdated {
-            Some((of, since)) if of == revision => since,
+            Some(outdated) if outdated.revision == revision => outdated.since,
             _ => now,
         };
-        self.outdated = Some((revision, since));
-        let delay = delay_of_turn(situation, &insight.stalled);
+        self.outdated = Some(Outdated { revision, since });
+        let delay = delay_of_turn(situation, &inputs.stalled);
         // Only this host knows which domains it has started, so it does not wait for its turn.
         let due = has_started || now.saturating_sub(since) >= delay;
         due.then_some(Decision::Write { change: Change::Plan(next), revision })
@@ -82,16 +96,16 @@ impl Planning {
         }
         due.retain(|node, _| !busy.contains(node));
 
-        self.idle.retain(|node, (domains, _)| due.get(node.as_str()) == Some(domains));
+        self.idle.retain(|node, idle| due.get(node.as_str()) == Some(&idle.domains));
         for (node, domains) in due {
-            self.idle.entry(node.to_owned()).or_insert((domains, view.now));
+            self.idle.entry(node.to_owned()).or_insert(Idle { domains, since: view.now });
         }
 
-        let late = self.idle.iter().filter(|(node, (_, since))| {
+        let late = self.idle.iter().filter(|(node, idle)| {
             let booted = self.joined.get(*node).map_or(view.now, |joined| *joined + BOOT_GRACE);
             // A host that has had its time to boot, and whose keeper has not reported since, has no keeper.
             let has_no_keeper = situation.nodes.get(*node).is_some_and(Node::has_report_of_former_boot);
-            view.now >= booted && (has_no_keeper || view.now >= *since + START_TIMEOUT)
+            view.now >= booted && (has_no_keeper || view.now >= idle.since + START_TIMEOUT)
         });
         late.map(|(node, _)| node.clone()).collect()
     }

@@ -1,4 +1,5 @@
-//! Begins the rebuilds that are due for this host's domains and loose volumes, one command at a time.
+//! Begins the rebuilds of lost mirror copies that are due, one command at a time. This host does that for its own domains,
+//! and for *loose* volumes: mirrored volumes that no running domain has. `rebuild.rs` says which rebuilds are due.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,21 +13,31 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// A report lists at most this many domains, because the size of a key is limited.
 const MAX_PUBLISHED: usize = 32;
 
+#[derive(Debug, Clone)]
+struct Retry {
+    /// How many commands in a row have rebuilt nothing.
+    failures: u32,
+    /// When the next one may run.
+    due: Duration,
+}
+
 #[derive(Debug, Clone, Default)]
 pub struct Rebuilds {
-    /// For each domain, how many commands in a row have rebuilt nothing, and when the next one may run.
-    tries: BTreeMap<String, (u32, Duration)>,
+    /// By the name of the domain or of the loose volume.
+    tries: BTreeMap<String, Retry>,
 }
 
 impl Rebuilds {
+    /// Records the outcome of a command.
     pub fn ended(&mut self, now: Duration, domain: &str, outcome: &Outcome) {
-        let count = self.tries.remove(domain).map_or(0, |(count, _)| count);
+        let failures = self.tries.remove(domain).map_or(0, |retry| retry.failures);
         if *outcome != Outcome::Done {
-            self.tries
-                .insert(domain.to_owned(), (count.saturating_add(1), now + growing_pause(FIRST_RETRY_DELAY, count)));
+            let due = now + growing_pause(FIRST_RETRY_DELAY, failures);
+            self.tries.insert(domain.to_owned(), Retry { failures: failures.saturating_add(1), due });
         }
     }
 
+    /// The domains whose last command has rebuilt nothing, for this host's report.
     pub fn failed(&self) -> BTreeSet<String> {
         self.tries.keys().take(MAX_PUBLISHED).cloned().collect()
     }
@@ -44,10 +55,10 @@ impl Rebuilds {
         let mut due = view.situation.rebuilds(view.here.time, None);
         self.tries.retain(|domain, _| due.iter().any(|rebuild| rebuild.domain == *domain));
         due.retain(|rebuild| matches!(rebuild.outlook, Outlook::Due(_)) && is_own(&rebuild.domain));
-        let is_rested = |domain: &String| self.tries.get(domain).is_none_or(|(_, next)| *next <= view.now);
+        let may_try = |domain: &String| self.tries.get(domain).is_none_or(|retry| retry.due <= view.now);
         let mut domains = due.into_iter().map(|rebuild| rebuild.domain);
         domains
-            .find(|domain| is_rested(domain) && (is_loose(domain) || movable(view, domain)))
+            .find(|domain| may_try(domain) && (is_loose(domain) || movable(view, domain)))
             .map(|domain| Decision::Rebuild { domain })
     }
 }

@@ -1,5 +1,5 @@
-//! Publishes this host's report for the other hosts. Each report is an entry in the cluster's log, so small changes of
-//! the free memory are not published.
+//! Publishes this host's *report*: the key from which the other keepers learn its memory, what it lacks, and what goes wrong
+//! here. Each report is an entry in the cluster's log, so small changes of the free memory are not published.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -57,8 +57,9 @@ impl Reporting {
         let revision = former.map_or(0, |former| former.revision);
         let former = former.map(|former| &former.value);
         let (room, strangers, short) = match (changed, former) {
+            // These three belong together, so they change only when the room does.
             (None, Some(former)) => (former.room, former.strangers.clone(), former.short.clone()),
-            _ => (changed?, strangers(view), short(view)),
+            _ => (changed?, unenrolled(view), undersized(view)),
         };
 
         let off = view.here.last_alive.map(|from| (from, view.here.time));
@@ -122,18 +123,22 @@ fn lacks_that_fit(lacks: &[Need]) -> Vec<Need> {
 }
 
 /// The domains that run here and are not enrolled.
-fn strangers(view: View<'_>) -> BTreeSet<String> {
+fn unenrolled(view: View<'_>) -> BTreeSet<String> {
     let running = view.here.domains.keys().filter(|domain| view.runs_here(domain));
     running.filter(|domain| !view.situation.domains.contains_key(*domain)).take(MAX_LISTED).cloned().collect()
 }
 
-/// See [`Report::short`]. xl lists no memory for a domain that it is still building.
-fn short(view: View<'_>) -> BTreeMap<String, u64> {
-    let lacks = |(domain, found): (&String, &Found)| match *found {
-        Found::Running { memory } if memory > 0 => {
-            Some((domain.clone(), view.situation.domains.get(domain)?.value.memory.checked_sub(memory)?))
+/// The domains that run with less memory than they are enrolled with, and by how many MiB: see [`Report::short`].
+fn undersized(view: View<'_>) -> BTreeMap<String, u64> {
+    let lacks = |(domain, found): (&String, &Found)| {
+        let Found::Running { memory } = *found else { return None };
+        // xl lists no memory for a domain that it is still building.
+        if memory == 0 {
+            return None;
         }
-        _ => None,
+        let enrolled = view.situation.domains.get(domain)?;
+        let missing = enrolled.value.memory.checked_sub(memory)?;
+        Some((domain.clone(), missing))
     };
     view.here.domains.iter().filter_map(lacks).filter(|(_, lacks)| *lacks >= MIN_CHANGE).take(MAX_LISTED).collect()
 }
@@ -142,5 +147,6 @@ fn short(view: View<'_>) -> BTreeMap<String, u64> {
 fn room(view: View<'_>) -> Option<u64> {
     let is_here = |domain: &str| view.runs_here(domain) || view.situation.has_twin_on(domain, &view.situation.node);
     let running = view.situation.domains.iter().filter(|(domain, _)| is_here(domain));
-    Some(running.fold(view.here.free?, |sum, (_, enrolled)| sum.saturating_add(enrolled.value.takes())))
+    let free = view.here.free?;
+    Some(running.fold(free, |sum, (_, enrolled)| sum.saturating_add(enrolled.value.takes())))
 }

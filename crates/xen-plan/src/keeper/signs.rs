@@ -1,4 +1,5 @@
-//! What a guest's disk requests and frames add to its account.
+//! Uses a guest's signs of life, its disk requests and network frames, to date its outages in its ledger. They show when the
+//! guest really stopped or began to work, which can differ from when its domain ended or started.
 
 use nines_proto::records::outages::{Boot, Ledger, Why};
 
@@ -14,13 +15,13 @@ pub struct Signs {
 }
 
 impl Signs {
-    /// When the outage of an ended guest began. Time that is booked under a known cause stays booked there.
+    /// When the outage of an ended guest began. Time that is recorded with a known cause keeps that cause.
     pub(super) fn end_began(self, ledger: Option<&Ledger>, now: u64) -> u64 {
         let has_cause = ledger.and_then(|ledger| ledger.open).is_some_and(|open| open.why != Why::Unknown);
         if has_cause { now } else { self.down_since.unwrap_or(now) }
     }
 
-    /// What is known of the boots of a guest that is up.
+    /// The ledger's new note on whether this guest writes when it boots. The guest is up.
     pub(super) fn boot(self, former: Option<Boot>) -> Option<Boot> {
         if self.has_written_early || former == Some(Boot::Stuck) { Some(Boot::Writes) } else { former }
     }

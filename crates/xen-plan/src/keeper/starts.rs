@@ -24,12 +24,13 @@ pub fn decide(view: View<'_>, order: &Order, is_refused: impl Fn(&str) -> bool, 
             && order.may_start(enrolment.class)
             && work.is_free(domain, view.now)
             && !is_refused(domain)
-            && !departed.doubtful().contains_key(domain);
+            && !departed.may_still_run().contains_key(domain);
         if is_ready {
             due.push((enrolment.class, Reverse(enrolment.memory), domain));
         }
     }
 
+    // The lowest class starts first, and within a class the largest domain.
     due.sort_unstable();
     due.truncate(MAX_CONCURRENT_STARTS.saturating_sub(work.starts()));
     due.into_iter().map(|(_, _, domain)| Decision::Start { domain: domain.clone() }).collect()

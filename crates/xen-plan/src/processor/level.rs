@@ -22,6 +22,7 @@ pub struct Level {
 }
 
 impl Situation {
+    /// Compares the hosts' CPUs. Hiding features until all hosts look alike is known as CPU levelling.
     #[must_use]
     pub fn level(&self) -> Level {
         let mut level = Level::default();
@@ -31,10 +32,14 @@ impl Situation {
                     level.vendors.insert(node.clone(), host.vendor.clone());
                     continue;
                 }
-                let lacking = |pv| Some(other.offer(pv)?.default.without(&host.offer(pv)?.max));
-                for lacking in [false, true].into_iter().filter_map(lacking).filter(|lacking| !lacking.is_empty()) {
-                    level.lacks.entry(node.clone()).or_default().add(&lacking);
-                    level.hide.add(&lacking);
+                for is_pv in [false, true] {
+                    let Some(theirs) = other.offer(is_pv) else { continue };
+                    let Some(own) = host.offer(is_pv) else { continue };
+                    let lacking = theirs.default.without(&own.max);
+                    if !lacking.is_empty() {
+                        level.lacks.entry(node.clone()).or_default().add(&lacking);
+                        level.hide.add(&lacking);
+                    }
                 }
             }
         }

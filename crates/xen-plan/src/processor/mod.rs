@@ -20,7 +20,10 @@ const MAX_CPU_LENGTH: usize = 250;
 impl Situation {
     /// The hosts whose keepers have reported their CPUs.
     fn cpus(&self) -> impl Iterator<Item = (&String, &HostCpu)> {
-        self.nodes.keys().filter_map(|node| Some((node, self.report(node)?.cpu.as_ref()?)))
+        self.nodes.keys().filter_map(|node| {
+            let cpu = self.report(node)?.cpu.as_ref()?;
+            Some((node, cpu))
+        })
     }
 
     /// Why the domain cannot migrate to the CPU of `node`. `None` also for a domain that is stopped or whose host
@@ -40,8 +43,8 @@ impl Situation {
     pub(crate) fn tied(&self, guests: &BTreeMap<String, GuestCpu>) -> Vec<Tied> {
         let mut all = Vec::<Tied>::new();
         let mut length = 0;
-        for (domain, cpu) in guests.iter().filter(|(_, cpu)| self.cpus().any(|(_, host)| host.mismatch(cpu).is_some()))
-        {
+        let fails_somewhere = |cpu: &GuestCpu| self.cpus().any(|(_, host)| host.mismatch(cpu).is_some());
+        for (domain, cpu) in guests.iter().filter(|(_, cpu)| fails_somewhere(cpu)) {
             let same = all.iter_mut().find(|tied| tied.cpu == *cpu);
             length += domain.len() + 3 + if same.is_some() { 0 } else { MAX_CPU_LENGTH };
             if length > MAX_TIED_LENGTH {
@@ -57,6 +60,10 @@ impl Situation {
 
     /// Whether this host's report contains the present result of [`Self::tied`].
     pub(crate) fn has_reported(&self, guests: &BTreeMap<String, GuestCpu>) -> bool {
-        self.report(&self.node).map_or(&[][..], |report| &report.tied) == self.tied(guests)
+        let tied = self.tied(guests);
+        match self.report(&self.node) {
+            Some(report) => report.tied == tied,
+            None => tied.is_empty(),
+        }
     }
 }
