@@ -36,7 +36,7 @@ pub use shell::shell_quoted;
 pub use spelling::did_you_mean;
 pub use stdout::{Stdout, StdoutClosed, is_stdout_closed, stdout, wait_readable};
 pub use table::{aligned, record};
-pub use waiting::saying_what_for;
+pub use waiting::with_wait_notice;
 pub use words::words;
 
 use std::ffi::OsString;

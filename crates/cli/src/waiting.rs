@@ -9,7 +9,7 @@ use std::time::Duration;
 const MESSAGE_DELAY: Duration = Duration::from_secs(2);
 
 /// Runs `work`. If that takes more than two seconds and stderr is a terminal, logs that the program waits for `what`.
-pub fn saying_what_for<T>(what: impl FnOnce() -> String + Send, work: impl FnOnce() -> T) -> T {
+pub fn with_wait_notice<T>(what: impl FnOnce() -> String + Send, work: impl FnOnce() -> T) -> T {
     if !stderr().is_terminal() {
         return work();
     }

@@ -37,7 +37,7 @@ pub const AGENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether the node must be fenced by hand. Old files say so with the agent `fence_manual`, which is not a program.
 #[must_use]
-pub fn is_a_person(agent: &str) -> bool {
+pub fn is_manual_agent(agent: &str) -> bool {
     agent == "fence_manual"
 }
 

@@ -4,7 +4,7 @@
 //! lets the survivor fence the other node before its own watchdog resets it. A witness is a node that only votes.
 
 use crate::bound::grace_of_pair;
-use crate::fence::is_a_person;
+use crate::fence::is_manual_agent;
 use crate::{ClusterNode, Conf, NodeId};
 
 impl Conf {
@@ -13,7 +13,7 @@ impl Conf {
     #[must_use]
     pub fn can_fence_each_other(&self, nodes: [NodeId; 2]) -> bool {
         let has_device = |node: &ClusterNode| {
-            node.methods.iter().flat_map(|method| &method.devices).any(|device| !is_a_person(&device.agent))
+            node.methods.iter().flat_map(|method| &method.devices).any(|device| !is_manual_agent(&device.agent))
         };
         let grace = grace_of_pair(self.fence_daemon.post_fail_delay);
         let has_time = self.watchdog.as_ref().is_none_or(|watchdog| watchdog.quorum_grace >= grace);

@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 use roxmltree::{Document, Node};
 
 use crate::edit::{apply_edits, with_grace_of_at_least, with_indent};
-use crate::fence::is_a_person;
+use crate::fence::is_manual_agent;
 use crate::secret::is_secret_option;
 use crate::{ClusterNode, Conf, Method, grace_of_pair, hash};
 
@@ -65,7 +65,7 @@ impl ClusterNode {
     /// The method that the next trial is to prove.
     #[must_use]
     pub fn next_to_prove(&self) -> Option<&Method> {
-        let has_device = |method: &Method| method.devices.iter().any(|device| !is_a_person(&device.agent));
+        let has_device = |method: &Method| method.devices.iter().any(|device| !is_manual_agent(&device.agent));
         self.all_methods().find(|method| has_device(method) && !self.is_proven(method))
     }
 

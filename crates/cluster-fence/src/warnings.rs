@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use cluster_conf::fence::is_a_person;
+use cluster_conf::fence::is_manual_agent;
 use nines_cli::clean;
 use nines_proto::ctl::{Client, Fences, Member, Status};
 use nines_proto::records;
@@ -59,7 +59,7 @@ pub fn of_fencing(socket: Option<&Path>, status: &Status, node: &str) -> Warning
 /// The warning for the test of a device in a cluster of two nodes, if `node` has no proven device yet. This host can
 /// then not fence the node, and so cannot go on alone while the node boots.
 pub fn of_first_trial(status: &Status, fences: &Fences, node: &str) -> Option<String> {
-    let has_no_device = fences.nodes.iter().any(|known| known.node == node && known.is_by_hand(is_a_person));
+    let has_no_device = fences.nodes.iter().any(|known| known.node == node && known.is_manual_only(is_manual_agent));
     if !has_no_device || status.members.len() != 2 {
         return None;
     }
@@ -71,7 +71,7 @@ fn read(socket: Option<&Path>) -> Option<Situation> {
     let mut client = Client::connect(socket).ok()?;
     let (status, entries, locks) = records::snapshot(&mut client).ok()?;
     let mut situation = Situation::read(&status, &entries, &locks);
-    situation.learn_fencing(&client.fences().ok()?, is_a_person);
+    situation.learn_fencing(&client.fences().ok()?, is_manual_agent);
     Some(situation)
 }
 

@@ -62,7 +62,7 @@ pub struct Control {
 struct Connection {
     stream: UnixStream,
     /// The client runs as root or as this daemon's user, and may make all calls. Any other client is read-only.
-    may_steer: bool,
+    may_change_state: bool,
     uid: u32,
     pid: i32,
     input: Vec<u8>,
@@ -123,7 +123,7 @@ impl Control {
         }
         for (id, connection) in &self.connections {
             let mut flags = PollFlags::empty();
-            let may_send = connection.may_steer || connection.output.is_empty();
+            let may_send = connection.may_change_state || connection.output.is_empty();
             flags.set(PollFlags::POLLIN, may_send && !connection.ending);
             flags.set(PollFlags::POLLOUT, !connection.output.is_empty());
             list.push((Some(*id), connection.stream.as_fd(), flags));
@@ -153,16 +153,16 @@ impl Control {
             };
             stream.set_nonblocking(true)?;
             let peer = getsockopt(&stream, PeerCredentials).context("SO_PEERCRED")?;
-            let may_steer = peer.uid() == 0 || peer.uid() == nix::unistd::geteuid().as_raw();
-            let read_only = || self.connections.values().filter(|connection| !connection.may_steer).count();
-            if !may_steer && read_only() >= MAX_READ_ONLY {
+            let may_change_state = peer.uid() == 0 || peer.uid() == nix::unistd::geteuid().as_raw();
+            let read_only = || self.connections.values().filter(|connection| !connection.may_change_state).count();
+            if !may_change_state && read_only() >= MAX_READ_ONLY {
                 // Read-only clients must not use up the connections that other clients need.
                 self.counters.add(Cause::HungUp);
                 continue;
             }
             let connection = Connection {
                 stream,
-                may_steer,
+                may_change_state,
                 uid: peer.uid(),
                 pid: peer.pid(),
                 input: Vec::new(),
@@ -184,7 +184,7 @@ impl Control {
         let mut seen = connection.input.len();
 
         // Only one buffer is read in each turn, so that one busy client does not keep the others waiting.
-        let most = if connection.may_steer { buffer.len() } else { READ_ONLY_BYTES_PER_TURN };
+        let most = if connection.may_change_state { buffer.len() } else { READ_ONLY_BYTES_PER_TURN };
         match connection.stream.read(&mut buffer[..most]) {
             Ok(0) => connection.ending = true,
             Ok(length) => connection.input.extend_from_slice(&buffer[..length]),
@@ -208,7 +208,7 @@ impl Control {
                         connection.unreleased = connection.unreleased.saturating_sub(1);
                     }
                     let who = format!("uid {}", connection.uid);
-                    let caller = Caller { connection: id, may_steer: connection.may_steer, who };
+                    let caller = Caller { connection: id, may_change_state: connection.may_change_state, who };
                     client_events.push(ClientEvent::Call { caller, call });
                 }
                 Err(error) => connection.fail(0, &format!("malformed request: {error}")),
@@ -216,7 +216,7 @@ impl Control {
         }
 
         // A call with a configuration can be longer than `MAX_CALL`. Read-only clients never need to send one.
-        let most = if connection.may_steer { MAX_LINE } else { MAX_CALL };
+        let most = if connection.may_change_state { MAX_LINE } else { MAX_CALL };
         if connection.input.len() > most {
             connection.fail(0, &format!("the line is longer than {most} bytes"));
             connection.input = Vec::new();
@@ -392,7 +392,7 @@ mod tests {
         control.accept(true).unwrap();
         client.write_all(&b"{\"id\":1,\"op\":\"status\"}\n".repeat(200)).unwrap();
         let mut client_events = Vec::new();
-        control.connections.get_mut(&1).unwrap().may_steer = false;
+        control.connections.get_mut(&1).unwrap().may_change_state = false;
         control.read(1, &mut client_events);
         assert!((1..=READ_ONLY_BYTES_PER_TURN / 20).contains(&client_events.len()), "{}", client_events.len());
         let asks = |control: &Control| control.poll_list().last().unwrap().2.contains(PollFlags::POLLIN);

@@ -295,7 +295,7 @@ impl Daemon {
         let now = self.now();
         let leaves = self.engine.host_goes_down(now);
         if leaves {
-            let caller = Caller { connection: 0, may_steer: true, who: "its host, which goes down".into() };
+            let caller = Caller { connection: 0, may_change_state: true, who: "its host, which goes down".into() };
             let call = Call { id: 0, request: Request::Leave { remove: false, force: false } };
             self.engine.step(now, Event::Call { caller, call });
         }

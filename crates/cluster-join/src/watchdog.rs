@@ -141,7 +141,7 @@ impl Guard {
         let name = path.display().to_string();
         // Check for `nowayout` first, because opening the device arms the watchdog.
         ensure!(
-            !device::is_endless(path),
+            !device::cannot_be_stopped(path),
             "{name}: this watchdog cannot be disarmed, so it would reset this host even without locks: load its module \
              with nowayout=0"
         );

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cluster_conf::check::Severity;
 use cluster_conf::edit::with_grace_of_at_least;
-use cluster_conf::fence::is_a_person;
+use cluster_conf::fence::is_manual_agent;
 use cluster_conf::proof::with_proof;
 use cluster_conf::{Bound, ClusterNode, Conf, Device, grace_of_pair};
 use fence::Agents;
@@ -31,13 +31,13 @@ const LINK_FLAP_TIME: Duration = Duration::from_secs(5);
 
 /// Whether this is a host that only a person can fence.
 fn lacks_device(node: &ClusterNode) -> bool {
-    !node.witness && node.methods.iter().flat_map(|method| &method.devices).all(|device| is_a_person(&device.agent))
+    !node.witness && node.methods.iter().flat_map(|method| &method.devices).all(|device| is_manual_agent(&device.agent))
 }
 
 /// Whether each fence method of this host fails when the host loses its power. As [`FenceNode::needs_own_power`], but
 /// for a configuration that may not be in force yet.
 fn needs_own_power(node: &ClusterNode) -> bool {
-    let fails = |device: &Device| is_a_person(&device.agent) || FenceNode::is_on_board(&device.agent);
+    let fails = |device: &Device| is_manual_agent(&device.agent) || FenceNode::is_on_board(&device.agent);
     !node.witness && node.methods.iter().all(|method| method.devices.iter().any(fails))
 }
 

@@ -5,7 +5,7 @@
 use std::io::Write;
 
 use anyhow::bail;
-use cluster_conf::fence::is_a_person;
+use cluster_conf::fence::is_manual_agent;
 use cluster_conf::{ClusterNode, Conf, Method, NodeId};
 use nines_cli::{No, clean, log};
 use nines_proto::ctl::{Client, FenceNode, Fences};
@@ -63,7 +63,7 @@ fn forbids(gap: &Gap, remove: bool, has_watchdog: bool) -> bool {
 pub fn before_update(client: &mut Client, text: &str) -> anyhow::Result<()> {
     let Some((situation, fences)) = read(client) else { return Ok(()) };
     let Ok(conf) = Conf::parse("", text) else { return Ok(()) };
-    let forecast = situation.forecast_with(&layout(&conf, &fences), is_a_person);
+    let forecast = situation.forecast_with(&layout(&conf, &fences), is_manual_agent);
     log_forecast(&format!("with version {}", conf.version), &forecast);
     let remedy = if forecast.stops.iter().any(|it| it.gap == Gap::Stall) {
         "remove only nodes that are away"
@@ -90,7 +90,7 @@ fn read_all(client: &mut Client) -> Option<(Situation, Fences)> {
     let (status, entries, locks) = records::snapshot(client).ok()?;
     let mut situation = Situation::read(&status, &entries, &locks);
     let fences = client.fences().ok()?;
-    situation.learn_fencing(&fences, is_a_person);
+    situation.learn_fencing(&fences, is_manual_agent);
     Some((situation, fences))
 }
 
@@ -107,7 +107,7 @@ fn removal(client: &mut Client, situation: &Situation, fences: &Fences) -> Optio
     let present = client.conf(None).ok()?.text?;
     let text = cluster_conf::without(&present, id).ok()?;
     let conf = Conf::parse("", &text).ok()?;
-    Some(situation.forecast_with(&layout(&conf, fences), is_a_person))
+    Some(situation.forecast_with(&layout(&conf, fences), is_manual_agent))
 }
 
 /// The voters and the fence methods that the daemon would report with `conf`. The result of a fence test in `now` stays

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Parser;
-use nines_cli::{Exit, No, clean, log, record, saying_what_for};
+use nines_cli::{Exit, No, clean, log, record, with_wait_notice};
 use nines_proto::ctl::{Client, Failure, KeyEntry, LockState};
 use nines_proto::records::dlm::space_of;
 use nines_proto::records::domain_lock;
@@ -62,7 +62,7 @@ fn leave(args: &Args) -> anyhow::Result<Exit> {
     // The list only serves the warnings below, so the host leaves without it too.
     let locks = if args.force { client.locks().unwrap_or_default() } else { Vec::new() };
     let left = match marked {
-        Ok(()) => saying_what_for(
+        Ok(()) => with_wait_notice(
             || "the other hosts to agree".into(),
             || client.leave(args.remove, args.force, Some(timeout)),
         ),
@@ -119,7 +119,7 @@ fn how_to_leave_lockspace(space: &str) -> String {
 pub(crate) fn wait_for_end(client: &Client, until: Instant) -> anyhow::Result<()> {
     let mut fds = [PollFd::new(client.as_fd(), PollFlags::POLLIN)];
     let has_ended =
-        saying_what_for(|| "cluster-join to end".into(), || poll_until(&mut fds, Some(until))).context("poll")?;
+        with_wait_notice(|| "cluster-join to end".into(), || poll_until(&mut fds, Some(until))).context("poll")?;
     if !has_ended {
         bail!("this host has left, but cluster-join has not ended yet");
     }

@@ -59,9 +59,9 @@ fn lock_and_run(args: &Run) -> anyhow::Result<Exit> {
     let asked = Instant::now();
     let mut client = Client::connect(args.ask.at.socket.as_deref())?;
     // If the lock takes a while, the user is told what this program waits for.
-    let describe_wait = || Client::told_of_lock(args.ask.at.socket.as_deref(), resource);
+    let describe_wait = || Client::describe_lock_holder(args.ask.at.socket.as_deref(), resource);
     let lock = || client.lock_as(Whose::Connection, resource, mode, args.ask.wait_ms(), &purpose(args));
-    let lock = match nines_cli::saying_what_for(describe_wait, lock) {
+    let lock = match nines_cli::with_wait_notice(describe_wait, lock) {
         Ok(lock) => lock,
         Err(error) => return refused(error, args.ask.conflict_exit_code),
     };

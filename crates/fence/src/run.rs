@@ -3,7 +3,7 @@
 //! An agent has succeeded only if its exit status is 0. After anything else, such as another status, a signal, a
 //! timeout or a missing program, the node's state is unknown, and the next method is tried.
 
-use cluster_conf::fence::is_a_person;
+use cluster_conf::fence::is_manual_agent;
 use cluster_conf::job::{Action, End, Job};
 use cluster_conf::{Device, Method};
 
@@ -179,7 +179,7 @@ impl Agents {
         };
         if !rebooted {
             for device in &method.devices {
-                if !is_a_person(&device.agent) && !on.iter().any(|known| same_outlet(known, device)) {
+                if !is_manual_agent(&device.agent) && !on.iter().any(|known| same_outlet(known, device)) {
                     on.push(device.clone());
                 }
             }

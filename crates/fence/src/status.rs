@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use cluster_conf::fence::is_a_person;
+use cluster_conf::fence::is_manual_agent;
 use cluster_conf::job::End;
 use cluster_conf::{Device, Method};
 
@@ -41,7 +41,7 @@ impl Agents {
                     continue;
                 }
                 seen.push(device);
-                if is_a_person(&device.agent) {
+                if is_manual_agent(&device.agent) {
                     states.push(format!("{}: a person", device.name));
                     continue;
                 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_conf::Device;
-use cluster_conf::fence::{AGENT_TIMEOUT, is_a_person};
+use cluster_conf::fence::{AGENT_TIMEOUT, is_manual_agent};
 
 use crate::agent::Agents;
 use crate::metadata::Metadata;
@@ -18,7 +18,7 @@ impl Agents {
     /// about what was done.
     pub(crate) fn step(&self, node: &str, step: &Step<'_>, metadata: Option<&Metadata>) -> Result<String, String> {
         let Step { device, action } = step;
-        if is_a_person(&device.agent) {
+        if is_manual_agent(&device.agent) {
             return Err(by_hand(node, &format!("has to be fenced by hand (device {})", device.name)));
         }
         let failed = |why: String| format!("device {}: {why}", device.name);

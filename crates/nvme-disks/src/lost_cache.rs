@@ -127,7 +127,7 @@ impl Loss<'_> {
         let (replaced, has_all_writes) = self.replaced(&record.copies.iter().collect::<Vec<_>>(), is_in_use);
         let next = record.after_replacing(&replaced, self.now).unwrap_or_else(|_| record.clone());
         let stale = next.copies.iter().filter(|it| !it.is_in_sync() && self.has(&it.home, &it.exports));
-        (stale.fold(next.clone(), |next, copy| next.with_spoiled(&copy.id, self.now, WHY)), has_all_writes)
+        (stale.fold(next.clone(), |next, copy| next.with_full_resync_due(&copy.id, self.now, WHY)), has_all_writes)
     }
 }
 

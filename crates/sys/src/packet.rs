@@ -161,7 +161,7 @@ impl PacketSocket {
     ///
     /// # Errors
     /// The time is out of the kernel's range.
-    pub fn set_patience(&self, patience: Duration) -> io::Result<()> {
+    pub fn set_receive_timeout(&self, patience: Duration) -> io::Result<()> {
         self.socket.set_read_timeout(Some(patience))
     }
 

@@ -78,7 +78,7 @@ pub fn pretimeout(file: &File) -> io::Result<i32> {
 /// Whether the watchdog at `path` keeps running after it is closed, even if a `V` was written before (`nowayout`).
 /// Returns false if sysfs does not know the device.
 #[must_use]
-pub fn is_endless(path: &Path) -> bool {
+pub fn cannot_be_stopped(path: &Path) -> bool {
     // If stat(2) fails, the device cannot be opened either, so the result does not matter.
     let device = fs::metadata(path).map_or(0, |metadata| metadata.rdev());
     let place = match (major(device), minor(device)) {
@@ -99,6 +99,6 @@ mod tests {
         assert_eq!(options(&null).unwrap(), None);
         assert!(set_timeout(&null, 5).is_err());
         assert!(timeout(&null).is_err() && pretimeout(&null).is_err());
-        assert!(!is_endless(Path::new("/dev/null")) && !is_endless(Path::new("/nonexistent")));
+        assert!(!cannot_be_stopped(Path::new("/dev/null")) && !cannot_be_stopped(Path::new("/nonexistent")));
     }
 }

@@ -34,7 +34,7 @@ pub struct Arrival {
 pub fn under_way(run: &RunDir) -> anyhow::Result<Vec<Arrival>> {
     let marked = run.with_mark(Mark::Arriving).unwrap_or_default();
     let mut arrivals: Vec<_> = marked.into_iter().filter_map(|domain| read_reservation(run, domain)).collect();
-    let rows = if arrivals.is_empty() { Vec::new() } else { Xl::from_env().list_as_it_is()? };
+    let rows = if arrivals.is_empty() { Vec::new() } else { Xl::from_env().list_with_twins()? };
     for arrival in &mut arrivals {
         let row = rows.iter().find(|row| row.name == incoming(&arrival.domain));
         arrival.taken = row.map_or(0, |row| row.memory.min(arrival.reserved));

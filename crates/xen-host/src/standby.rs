@@ -103,7 +103,7 @@ pub(crate) fn hide(rows: &mut Vec<Row>) -> Vec<Row> {
 
 /// The id of the domain's twin on this host.
 pub fn twin_id(name: &str) -> anyhow::Result<Option<u32>> {
-    Ok(Xl::from_env().list_as_it_is()?.iter().find(|row| row.name == incoming(name)).map(|row| row.id))
+    Ok(Xl::from_env().list_with_twins()?.iter().find(|row| row.name == incoming(name)).map(|row| row.id))
 }
 
 /// Removes what is left of a twin that nobody feeds any more.

@@ -91,13 +91,13 @@ impl Xl {
 
     /// All domains of this host, and the host itself. The twins of xen-standby are left out.
     pub fn list(&self) -> anyhow::Result<Vec<Row>> {
-        let mut rows = self.list_as_it_is()?;
+        let mut rows = self.list_with_twins()?;
         crate::standby::hide(&mut rows);
         Ok(rows)
     }
 
     /// As [`Self::list`], but with the twins, and with guests that are suspended for a checkpoint shown as such.
-    pub fn list_as_it_is(&self) -> anyhow::Result<Vec<Row>> {
+    pub fn list_with_twins(&self) -> anyhow::Result<Vec<Row>> {
         let output = self.program.run(&["list", "-v"], QUERY_TIMEOUT, None)?;
         parse_list(&String::from_utf8_lossy(&output)).context("cannot parse the output of xl list")
     }
@@ -123,7 +123,7 @@ impl Xl {
             let polled = Instant::now();
             // Look for xl's monitor process before listing. If there is none, an unlisted domain will not come back.
             let monitor = monitor::of(name)?;
-            let mut rows = self.list_as_it_is()?;
+            let mut rows = self.list_with_twins()?;
             // A twin has a monitor process too, once it has its devices.
             let twins = crate::standby::hide(&mut rows);
             let has_twin = twins.iter().any(|twin| twin.name == incoming(name));

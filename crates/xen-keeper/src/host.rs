@@ -146,7 +146,7 @@ impl Host {
             free: self.free,
             lacks: lacks(situation),
             missing: parts::missing(),
-            checked: situation.needs_mark(),
+            checked: situation.needs_hash(),
             time: nines_cli::now(),
             macs: network::addresses(),
             unplugged: breaks.bridges,

@@ -21,7 +21,7 @@ pub struct Overdue(BTreeMap<String, Duration>);
 
 impl Overdue {
     /// Whether a timer runs, so that the main loop must wake up without an event.
-    pub fn counts_time(&self) -> bool {
+    pub fn has_running_timer(&self) -> bool {
         !self.0.is_empty()
     }
 

@@ -223,7 +223,7 @@ impl Serving {
             && self.has_xenstore_watch.load(Ordering::Relaxed);
         let max_age = if !can_use_cache {
             Duration::ZERO
-        } else if self.keeper.measures_room() {
+        } else if self.keeper.is_measuring_memory() {
             MEASURING_MAX_AGE
         } else {
             LISTING_MAX_AGE
@@ -242,9 +242,9 @@ impl Serving {
     /// Waits for an event, at most until the next periodic pass. Returns false if the program has to end.
     fn wait(&mut self, news: &Receiver<News>) -> anyhow::Result<bool> {
         let is_idle = self.has_xenstore_watch.load(Ordering::Relaxed)
-            && !self.keeper.counts_time()
-            && !self.overdue.counts_time()
-            && !self.tending.counts_time()
+            && !self.keeper.has_running_timer()
+            && !self.overdue.has_running_timer()
+            && !self.tending.has_running_timer()
             && self.trouble.is_empty();
         let starts_twin = std::mem::take(&mut self.starts_twin);
         let gather = (self.cost * GATHER_FACTOR).clamp(BURST_GAP, LONGEST_GATHER);

@@ -50,7 +50,7 @@ impl Tending {
     }
 
     /// Whether a timer runs, so that the main loop must wake up without an event.
-    pub fn counts_time(&self) -> bool {
+    pub fn has_running_timer(&self) -> bool {
         !self.0.is_empty()
     }
 }
@@ -73,6 +73,6 @@ mod tests {
         }
         assert_eq!(begun, [0, 5, 15, 35, 75]);
         tending.take_due(Duration::from_secs(100), Vec::new());
-        assert!(!tending.counts_time());
+        assert!(!tending.has_running_timer());
     }
 }

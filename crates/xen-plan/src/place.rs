@@ -65,7 +65,7 @@ pub(crate) struct Rank {
     pub unplugged: bool,
     /// Starts have failed on the host, see [`Situation::fault`].
     pub faulty: bool,
-    /// The host misses disks of the domain's groups that the other hosts reach, see [`Situation::is_odd_for`].
+    /// The host misses disks of the domain's groups that the other hosts reach, see [`Situation::reaches_fewer_disks_for`].
     pub reaches_fewer_disks: bool,
     /// How many domains on the host have an anti-affinity rule (`--apart`) with this domain.
     pub conflicts: usize,
@@ -258,7 +258,7 @@ impl<'a> Board<'a> {
             misses_data: self.situation.misses_data(domain, node),
             unplugged: self.situation.unplugged(enrolment, node).is_some(),
             faulty: self.situation.fault(node).is_some(),
-            reaches_fewer_disks: self.situation.is_odd_for(domain, node),
+            reaches_fewer_disks: self.situation.reaches_fewer_disks_for(domain, node),
             conflicts: apart.filter(|other| self.places.get(*other) == Some(&node)).count(),
             preference: enrolment.prefer.iter().position(|host| host == node).unwrap_or(usize::MAX),
             has_no_local_copy: !self.situation.has_copy(domain, node, true),

@@ -10,7 +10,7 @@ impl Situation {
     /// Whether `node` misses disks in a group of the domain that the other hosts reach. It cannot back the domain up or
     /// rebuild its copies, and after the next change of the group it may not be able to start it.
     #[must_use]
-    pub fn is_odd_for(&self, domain: &str, node: &str) -> bool {
+    pub fn reaches_fewer_disks_for(&self, domain: &str, node: &str) -> bool {
         self.needed(domain).any(|(views, _)| views.side(node) == Side::Odd)
     }
 

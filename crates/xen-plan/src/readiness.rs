@@ -23,7 +23,7 @@ pub struct Fencing {
 impl Node {
     /// Why the daemon does not work now. A restart that is over does not count.
     fn present_trouble(&self, daemon: &str) -> Option<Trouble> {
-        self.daemons.get(daemon).copied().filter(|trouble| trouble.is_acute())
+        self.daemons.get(daemon).copied().filter(|trouble| trouble.is_ongoing())
     }
 
     /// Whether no keeper has reported since the host has rebooted.
@@ -48,8 +48,8 @@ impl Situation {
     pub fn learn_fencing(&mut self, fences: &Fences, is_person: fn(&str) -> bool) {
         // In a pair, the watchdog cannot replace fencing: the survivor has no majority that could wait for it.
         let nodes = fences.nodes.iter().filter(|node| self.is_pair || node.bound.is_none());
-        let (by_hand, others): (Vec<&FenceNode>, Vec<_>) =
-            nodes.partition(|node| node.is_by_hand(is_person) || node.tested.as_ref().is_some_and(|test| !test.good));
+        let (by_hand, others): (Vec<&FenceNode>, Vec<_>) = nodes
+            .partition(|node| node.is_manual_only(is_person) || node.tested.as_ref().is_some_and(|test| !test.good));
         let on_board = others.into_iter().filter(|node| node.needs_own_power(is_person));
         self.fencing = Fencing {
             by_hand: by_hand.into_iter().map(|node| node.node.clone()).collect(),

@@ -398,7 +398,7 @@ impl Situation {
 
     /// A hash of all that enrolled domains need of their hosts. It changes when these needs change.
     #[must_use]
-    pub fn needs_mark(&self) -> u32 {
+    pub fn needs_hash(&self) -> u32 {
         let needs = self.domains.values().flat_map(|enrolled| &enrolled.value.needs);
         let needs: BTreeSet<_> = needs.map(|need| (need.kind.as_str(), need.name.as_str())).collect();
         // FNV-1a, which gives the same number in every version of this program.
@@ -409,7 +409,7 @@ impl Situation {
     /// Whether the keepers of all other members have checked the needs of all domains that are enrolled now.
     #[must_use]
     pub fn is_checked(&self) -> bool {
-        let mark = self.needs_mark();
+        let mark = self.needs_hash();
         let others = self.nodes.iter().filter(|(name, node)| **name != self.node && node.state == MemberState::Member);
         others.filter_map(|(_, node)| node.report.as_ref()).all(|report| report.value.checked == mark)
     }

@@ -27,7 +27,7 @@ impl World {
 
     /// Gives the host's daemon a request of root. `call` is its number on this connection.
     pub(crate) fn send_call(&mut self, id: u64, connection: u64, call: u64, request: Request) {
-        let caller = Caller { connection, may_steer: true, who: "uid 0".into() };
+        let caller = Caller { connection, may_change_state: true, who: "uid 0".into() };
         self.step(id, Event::Call { caller, call: Call { id: call, request } });
     }
 

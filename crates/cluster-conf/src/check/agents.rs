@@ -4,7 +4,7 @@
 use roxmltree::Node;
 
 use super::{Findings, Severity, all_methods, child, clusternodes, node_of};
-use crate::fence::is_a_person;
+use crate::fence::is_manual_agent;
 use crate::{Conf, Device, Method};
 
 /// Answers questions about fence agents and names. The caller implements it, because this crate runs no programs.
@@ -46,7 +46,7 @@ pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, agents: &dyn Agents, findings:
 
 /// Reports what the agents find wrong with `devices`. `at` is the XML element that contains these devices.
 fn ask<'a>(at: Node<'a, '_>, devices: &[Device], agents: &dyn Agents, findings: &mut Findings<'a, '_>) {
-    for (element, device) in super::devices(at).zip(devices).filter(|(_, device)| !is_a_person(&device.agent)) {
+    for (element, device) in super::devices(at).zip(devices).filter(|(_, device)| !is_manual_agent(&device.agent)) {
         for (severity, what) in agents.device(device) {
             findings.add_at_attribute(severity, element, "name", what);
         }

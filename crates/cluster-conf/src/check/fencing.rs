@@ -8,7 +8,7 @@ use roxmltree::Node;
 use super::{Findings, Severity, all_methods, child, clusternodes, devices, methods, node_of};
 use crate::Conf;
 use crate::bound::grace_of_pair;
-use crate::fence::{ADDRESS, PLUG, Watchdog, is_a_person, leaves_running};
+use crate::fence::{ADDRESS, PLUG, Watchdog, is_manual_agent, leaves_running};
 use crate::secret::{HIDDEN, is_secret_of};
 
 /// More agent options that select the machine to switch, like [`PLUG`]. Only a few agents have them.
@@ -82,7 +82,7 @@ fn wrong_nodes<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
                 let what = format!("fence device `{name}' of {node} has nodename=\"{other}\": it would fence {other}");
                 findings.add_at_attribute(Severity::Error, device, "nodename", what);
             }
-            if is_a_person(agent) {
+            if is_manual_agent(agent) {
                 continue;
             }
             let address = findings.option(device, &addresses);
@@ -190,7 +190,7 @@ fn missing_methods<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<
             );
             findings.warning(at, what);
         }
-        let manual = agents().next().is_some() && agents().all(is_a_person);
+        let manual = agents().next().is_some() && agents().all(is_manual_agent);
         if manual && !watchdog {
             let what = format!(
                 "fence_manual is all that can fence {name}: if it is lost, its locks wait until a person has switched \

@@ -88,7 +88,7 @@ pub struct Caller {
     /// The number of the client's connection to the control socket.
     pub connection: u64,
     /// Whether the client may change anything. If not, it may only read.
-    pub may_steer: bool,
+    pub may_change_state: bool,
     /// The client's name in the audit log, such as `uid 0`.
     pub who: String,
 }
@@ -110,7 +110,7 @@ pub enum Event {
     Dropped { version: u32, applied: u64 },
     /// A node that has the cluster's key was refused a session because of this greeting.
     Refused(Box<Hello>),
-    /// A client on this host sent a call. Only a client that `may_steer` may change anything.
+    /// A client on this host sent a call. Only a client that `may_change_state` may change anything.
     Call { caller: Caller, call: Call },
     /// A client's connection closed.
     Closed { connection: u64 },

@@ -245,7 +245,7 @@ fn who_may_only_look_is_not_told_how_fence_devices_are_opened() {
     let devices = "<fencedevices><fencedevice name=\"p\" agent=\"fence_x\" passwd=\"s3cret\"/></fencedevices>";
     let file = text(1, &[1], devices, |_| ">".into());
     let mut world = World::with_quorum(&file, &[1]);
-    let mut shown = |may_steer| match world.call_as(1, may_steer, Request::Conf { version: Some(1) }) {
+    let mut shown = |may_change_state| match world.call_as(1, may_change_state, Request::Conf { version: Some(1) }) {
         Ok(Value::Conf(conf)) => conf.text.unwrap(),
         other => panic!("{other:?}"),
     };

@@ -507,7 +507,7 @@ impl World {
 
     /// Makes a call on a connection. Its messages are not delivered yet.
     pub fn post(&mut self, id: u64, connection: u64, call: u64, request: Request) {
-        let caller = Caller { connection, may_steer: true, who: "uid 0".into() };
+        let caller = Caller { connection, may_change_state: true, who: "uid 0".into() };
         self.step(id, Event::Call { caller, call: Call { id: call, request } });
     }
 
@@ -539,10 +539,10 @@ impl World {
         self.ask_as(id, true, request)
     }
 
-    fn ask_as(&mut self, id: u64, may_steer: bool, request: Request) -> u64 {
+    fn ask_as(&mut self, id: u64, may_change_state: bool, request: Request) -> u64 {
         let call = self.next_call;
         self.next_call += 1;
-        let caller = Caller { connection: 1, may_steer, who: "uid 0".into() };
+        let caller = Caller { connection: 1, may_change_state, who: "uid 0".into() };
         self.step(id, Event::Call { caller, call: Call { id: call, request } });
         call
     }
@@ -559,8 +559,8 @@ impl World {
         self.call_as(id, true, request)
     }
 
-    pub fn call_as(&mut self, id: u64, may_steer: bool, request: Request) -> Result<Value, Failure> {
-        let call = self.ask_as(id, may_steer, request);
+    pub fn call_as(&mut self, id: u64, may_change_state: bool, request: Request) -> Result<Value, Failure> {
+        let call = self.ask_as(id, may_change_state, request);
         if let Some(limit) = self.call_limit {
             self.within(limit, |world| world.answered(id, call));
         }

@@ -39,7 +39,7 @@ fn start(folder: &Path) -> Engine {
 }
 
 fn ask(engine: &mut Engine, request: &Value) -> Value {
-    let caller = Caller { connection: 1, may_steer: true, who: "uid 0".into() };
+    let caller = Caller { connection: 1, may_change_state: true, who: "uid 0".into() };
     let call = Call { id: 1, request: serde_json::from_value(request.clone()).unwrap() };
     engine.step(NOW, Event::Call { caller, call });
     for action in engine.take_actions() {

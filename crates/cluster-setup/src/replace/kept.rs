@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use cluster_conf::fence::is_a_person;
+use cluster_conf::fence::is_manual_agent;
 use cluster_conf::{ClusterNode, Device};
 use fence::Agents;
 use nines_proto::records::machine::{Machine, lasting};
@@ -79,7 +79,7 @@ pub fn why_no_devices(survey: &Survey, old: &ClusterNode, records: &Records) -> 
     }
     // A switch's port stays off until the node has unfenced itself.
     let can_report_power = |device: &&Device| {
-        !is_a_person(&device.agent)
+        !is_manual_agent(&device.agent)
             && old.unfence.iter().all(|it| it.name != device.name)
             && Agents::from_env().metadata(&device.agent).ok().is_none_or(|it| it.offers("status"))
     };
@@ -112,7 +112,8 @@ pub fn moved_with_devices(survey: &Survey, name: &str, records: &Records) -> Res
     if !has_same_system {
         return Ok(None);
     }
-    let has_device = node.all_methods().flat_map(|method| &method.devices).any(|device| !is_a_person(&device.agent));
+    let has_device =
+        node.all_methods().flat_map(|method| &method.devices).any(|device| !is_manual_agent(&device.agent));
     if !has_device {
         return Ok(None);
     }

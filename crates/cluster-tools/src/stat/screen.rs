@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use cluster_conf::fence::is_a_person;
+use cluster_conf::fence::is_manual_agent;
 use nines_cli::{age, clean};
 use nines_proto::ctl::{
     FenceNode, FenceOperation, Fences, LinkState, Member, MemberState, Note, NoteKind, Role, Status, utc,
@@ -134,7 +134,7 @@ fn advise_replacement<'a>(notes: &mut [Advised<'a>], member: &'a Member, now: u6
 
 fn failed_test_note(node: &FenceNode) -> Option<Note> {
     let test = node.tested.as_ref()?;
-    if test.good || node.is_by_hand(is_a_person) {
+    if test.good || node.is_manual_only(is_manual_agent) {
         return None;
     }
     let what = format!("the last test of {}'s fence devices failed: {}", node.node, test.what);
@@ -284,7 +284,7 @@ fn fencing(member: &Member, fences: &Fences) -> String {
     match fences.nodes.iter().find(|node| node.node == member.name) {
         Some(node) if node.held => "held".into(),
         Some(node) if node.armed => "armed".into(),
-        Some(node) if node.is_by_hand(is_a_person) && node.bound.is_none() => "by hand".into(),
+        Some(node) if node.is_manual_only(is_manual_agent) && node.bound.is_none() => "by hand".into(),
         Some(node) => match &node.tested {
             Some(test) if test.good => "tested".into(),
             Some(_) => "test failed".into(),

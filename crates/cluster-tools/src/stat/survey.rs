@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use cluster_conf::fence::is_a_person;
+use cluster_conf::fence::is_manual_agent;
 use nines_proto::ctl::{AuditRecord, Client, Fences, MemberState, Note, NoteKind, Status};
 use nines_proto::records::copies;
 use nines_proto::records::copies::Copy;
@@ -91,7 +91,7 @@ impl Survey {
     pub fn without_log(client: &mut Client, now: u64) -> anyhow::Result<Self> {
         let mut survey = Self::of_domains(client, now)?;
         survey.fences = client.fences().unwrap_or_default();
-        survey.situation.learn_fencing(&survey.fences, is_a_person);
+        survey.situation.learn_fencing(&survey.fences, is_manual_agent);
         survey.notes = screen::notes(&survey.status, &survey.fences, now);
         survey.notes.extend(survey.notes_on_domains());
         Ok(survey)

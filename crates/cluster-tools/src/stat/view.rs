@@ -1,6 +1,6 @@
 //! Builds one view of the cluster: queries the daemon, and formats its answers.
 
-use cluster_conf::fence::is_a_person;
+use cluster_conf::fence::is_manual_agent;
 use nines_proto::ctl::{Client, Fences, Member, Status};
 use serde::Serialize;
 
@@ -118,7 +118,7 @@ fn overview(client: &mut Client, is_terminal: bool, now: u64) -> anyhow::Result<
     let fences = fences(client);
     // If the keys cannot be read, the rest is shown without them.
     let mut survey = Survey { status, fences, now, ..Survey::of_domains(client, now).unwrap_or_default() };
-    survey.situation.learn_fencing(&survey.fences, is_a_person);
+    survey.situation.learn_fencing(&survey.fences, is_manual_agent);
     let Survey { status, fences, .. } = &survey;
     let findings = survey.findings_on_domains();
     let gists = changes::gists(status, fences, &findings, now);

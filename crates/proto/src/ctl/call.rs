@@ -158,7 +158,7 @@ pub enum Request {
 impl Request {
     /// Whether this request changes nothing, so that a client with read access may send it.
     #[must_use]
-    pub fn only_looks(&self) -> bool {
+    pub fn changes_nothing(&self) -> bool {
         matches!(
             self,
             Self::Status

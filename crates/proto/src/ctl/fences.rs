@@ -90,7 +90,7 @@ pub struct FenceNode {
 impl FenceNode {
     /// Whether the node can only be fenced manually. `is_person` says whether an agent stands for manual fencing.
     #[must_use]
-    pub fn is_by_hand(&self, is_person: fn(&str) -> bool) -> bool {
+    pub fn is_manual_only(&self, is_person: fn(&str) -> bool) -> bool {
         self.methods.iter().flat_map(|method| agents(method)).all(is_person)
     }
 

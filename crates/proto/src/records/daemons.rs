@@ -39,7 +39,7 @@ pub enum Trouble {
 impl Trouble {
     /// Whether the daemon does not do its job now.
     #[must_use]
-    pub fn is_acute(self) -> bool {
+    pub fn is_ongoing(self) -> bool {
         !matches!(self, Self::Restarted { .. })
     }
 
@@ -78,6 +78,6 @@ mod tests {
         assert_eq!(record.troubles["xen-keeper"], Trouble::Restarted { at: 1_799_500_000 });
         assert_eq!(serde_json::to_string(&record).unwrap(), golden);
         assert!((0..golden.len()).all(|length| serde_json::from_str::<Daemons>(&golden[..length]).is_err()));
-        assert!(serde_json::from_str::<Trouble>(r#"{"state":"new","at":1}"#).unwrap().is_acute());
+        assert!(serde_json::from_str::<Trouble>(r#"{"state":"new","at":1}"#).unwrap().is_ongoing());
     }
 }

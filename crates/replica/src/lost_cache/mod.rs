@@ -79,7 +79,7 @@ impl Loss {
         lost.extend(singles.map(|single| Lost { id: single.id.clone(), volume: single.volume.clone() }));
         let mut next = record.clone();
         for id in &to_overwrite {
-            next = next.with_spoiled(id, now, WHY);
+            next = next.with_full_resync_due(id, now, WHY);
         }
         (next, lost)
     }

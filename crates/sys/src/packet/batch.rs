@@ -49,7 +49,7 @@ impl Batch {
 }
 
 impl PacketSocket {
-    /// Waits for a frame, with the timeout of [`PacketSocket::set_patience`]. Then receives the queued frames into the
+    /// Waits for a frame, with the timeout of [`PacketSocket::set_receive_timeout`]. Then receives the queued frames into the
     /// buffers that `into` lists. Calls `came` with each buffer's number and the frame's length on the wire; if that
     /// length exceeds the buffer, the frame was truncated. Returns how many frames were received.
     ///

@@ -378,8 +378,8 @@ impl LegFacts<'_> {
                     copy.exports.clone_from(&seen.exports);
                 }
             }
-            if copy.has_rested(self.now) {
-                copy.end_rest(self.now);
+            if copy.is_slow_retry_due(self.now) {
+                copy.end_slow_period(self.now);
                 why = format!("tries {} again", copy.volume);
             }
             // A clock that was set back ends the rest too, and so does a new host whose clock is behind.

@@ -260,7 +260,7 @@ impl Session {
     pub fn file_lock(&self, name: &str, kind: Kind) -> Result<FileLock> {
         let wait = self.conf.flag("global", "wait_for_locks", true);
         let what = || format!("another command of this host, which has the lock {name}");
-        nines_cli::saying_what_for(what, || FileLock::take(&self.conf.locking_dir(), name, kind, wait))
+        nines_cli::with_wait_notice(what, || FileLock::take(&self.conf.locking_dir(), name, kind, wait))
             .map_err(|stop| stop.then(format_args!("Can't get lock for {}", name.trim_start_matches("V_"))))
     }
 

@@ -17,7 +17,7 @@ use backup_store::restic::{Failed, Job, Restic};
 use backup_store::settings::Settings;
 use backup_store::view::{self, Wanted};
 use backup_store::{WATCH_INTERVAL, length_at, offset_of, spans};
-use nines_cli::{No, log, now, saying_what_for};
+use nines_cli::{No, log, now, with_wait_notice};
 use nines_proto::records::{Backup, Suspect, keys};
 use replica::changes::Map;
 use xen_host::notes::RunDir;
@@ -104,7 +104,7 @@ pub fn lock_repository(work: &Work<'_>, purpose: Purpose) -> anyhow::Result<Clus
         return Ok(cluster);
     }
     let wait = || lock::repository(work, purpose, REPOSITORY_LOCK_TIMEOUT);
-    saying_what_for(|| "the host that prunes or verifies the repository".into(), wait)?
+    with_wait_notice(|| "the host that prunes or verifies the repository".into(), wait)?
         .context("the repository stays locked")
 }
 

@@ -96,7 +96,7 @@ impl Cluster {
     /// cluster-join does not answer.
     pub fn with_fencing(&mut self) -> Result<Situation, ClientError> {
         let mut situation = self.situation()?;
-        situation.learn_fencing(&self.client.fences()?, cluster_conf::fence::is_a_person);
+        situation.learn_fencing(&self.client.fences()?, cluster_conf::fence::is_manual_agent);
         Ok(situation)
     }
 

@@ -139,7 +139,7 @@ fn read_domain(context: &Context, file: &Path) -> anyhow::Result<Domain> {
         domain.check_buildable().map_err(|why| No(format!("{}: {}", domain.name, clean(&why))))?;
     }
     if is_emulated() {
-        domain.suit_emulation();
+        domain.adapt_to_emulated_host();
     }
     Ok(domain)
 }

@@ -39,7 +39,7 @@ pub fn explain(context: &Context, name: &str) -> anyhow::Result<Exit> {
 
     let board = Board::new(&situation);
     for node in situation.nodes.keys() {
-        let reaches_fewer_disks = situation.is_odd_for(name, node);
+        let reaches_fewer_disks = situation.reaches_fewer_disks_for(name, node);
         let fault = situation.fault(node);
         let hindrance = board.hindrance(name, &enrolled.value, node);
         let unplugged_bridge = situation.unplugged(&enrolled.value, node);

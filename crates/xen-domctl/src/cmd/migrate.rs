@@ -9,7 +9,7 @@ use nines_proto::ctl::{Member, MemberState};
 use nines_proto::records::copies::{Entry, Record};
 use nines_proto::records::{Access, Use};
 use nines_proto::session::{MAX_HELLO, Session};
-use xen_host::blkfront::{TRIES, Watch, tell_retry};
+use xen_host::blkfront::{TRIES, Watch, log_retry};
 use xen_host::disk::Backing;
 use xen_host::identity::Identity;
 use xen_host::needs::{self, Need};
@@ -45,7 +45,7 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: &Options) ->
         if !deserves_retry || tried == TRIES || context.is_interrupted() {
             return report(context, &run, &name, node, moved, started);
         }
-        tell_retry(&name, tried);
+        log_retry(&name, tried);
         tried += 1;
     }
 }
@@ -96,7 +96,7 @@ fn try_once(
 
     let key = conf::key(options.key.clone(), options.conf.clone())?;
     let address = conf::with_port(&member.address, options.port)?;
-    let cpu = processor::to_travel_with(name, id);
+    let cpu = processor::of_departing_guest(name, id);
     let mut hello = Hello { version: VERSION, from: status.node, domain: name.into(), needs, cpu };
     if link::encode_hello(&hello).len() > MAX_HELLO {
         log(format_args!("{name}: needs so many files that {node} does not check whether it has them"));

@@ -13,7 +13,7 @@ use nines_proto::ctl::KeyOwner;
 use nines_proto::records::copies::Entry;
 use nines_proto::records::{Access, Saved, keys};
 use xen_host::blkfront::queues::Queues;
-use xen_host::blkfront::{MID_FLUSH, TRIES, Watch, tell_retry};
+use xen_host::blkfront::{MID_FLUSH, TRIES, Watch, log_retry};
 use xen_host::notes::Mark;
 use xen_host::{disk_limit, needs, processor};
 
@@ -45,7 +45,7 @@ pub fn save(context: &Context, typed: &str, file: &Path) -> anyhow::Result<Exit>
         let done = match write(context, &running, &image, &volume_disks, tried) {
             Ok(None) if tried < TRIES => {
                 conclude(context, &running.run, &name, &running.guard, Ok(()))?;
-                tell_retry(&name, tried);
+                log_retry(&name, tried);
                 continue;
             }
             Ok(None) => Err(anyhow::Error::msg(MID_FLUSH)),
@@ -128,7 +128,7 @@ fn complete_and_destroy(
         token: token.clone(),
         config: domain.to_xl(),
         needs: needs::of(domain),
-        cpu: processor::to_travel_with(name, row.id),
+        cpu: processor::of_departing_guest(name, row.id),
         queues,
         caches: write_cache::of(domain, volume_disks),
     };

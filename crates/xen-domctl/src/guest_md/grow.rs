@@ -73,7 +73,7 @@ pub fn grow_half(
     // vg-keeper never takes a half that needs a full resync for in sync, although the guest still writes to it.
     cluster.change_copies(name, |record| {
         if record.copy(&partner.id).is_some_and(|partner| partner.is_in_sync()) {
-            *record = record.with_spoiled(&half.id, now(), GROWING);
+            *record = record.with_full_resync_due(&half.id, now(), GROWING);
         }
     })?;
     cluster.catch_up()?;

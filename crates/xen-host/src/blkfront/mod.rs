@@ -14,4 +14,4 @@ pub mod ring;
 mod tests;
 mod watch;
 
-pub use watch::{MID_FLUSH, TRIES, Watch, tell_retry};
+pub use watch::{MID_FLUSH, TRIES, Watch, log_retry};

@@ -26,7 +26,7 @@ pub const MID_FLUSH: &str = "each time, the guest was suspended in the middle of
     resume safely; try again when it writes less. If it is not Linux, see guest_os in xen-domain.cfg(5)";
 
 /// Logs that attempt number `tried` was cancelled, and that another attempt follows.
-pub fn tell_retry(name: &str, tried: u32) {
+pub fn log_retry(name: &str, tried: u32) {
     log(format_args!(
         "{name}: was suspended during a read or in the middle of a flush, and runs on; starting try {} of {TRIES}",
         tried + 1

@@ -86,7 +86,7 @@ impl Domain {
 
     /// Sets `tsc_mode` to `native` for a PVH or HVM guest on a host that QEMU emulates, where Xen cannot emulate RDTSCP.
     /// Real hosts use Xen's default, which keeps the guest's clock right when it migrates to a host of another speed.
-    pub fn suit_emulation(&mut self) {
+    pub fn adapt_to_emulated_host(&mut self) {
         if (self.is_hvm() || self.text("type") == Some("pvh")) && self.get("tsc_mode").is_none() {
             self.set("tsc_mode", Value::Text("native".into()));
         }

@@ -122,7 +122,7 @@ fn the_type_is_what_the_file_needs() {
 fn only_an_emulated_host_changes_a_guests_clock() {
     let mut domain = resolve(PAPER).unwrap();
     assert_eq!(domain.text("tsc_mode"), None);
-    domain.suit_emulation();
+    domain.adapt_to_emulated_host();
     assert_eq!(domain.text("tsc_mode"), Some("native"));
 }
 

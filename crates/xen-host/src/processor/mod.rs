@@ -42,7 +42,7 @@ pub fn of_guest(host: &HostCpu, name: &str, id: u32) -> anyhow::Result<GuestCpu>
 }
 
 /// The CPU features of a domain that is about to leave this host. On failure, only logs and returns `None`.
-pub fn to_travel_with(name: &str, id: u32) -> Option<GuestCpu> {
+pub fn of_departing_guest(name: &str, id: u32) -> Option<GuestCpu> {
     of_host().and_then(|host| of_guest(&host, name, id)).inspect_err(|error| warn(name, error)).ok()
 }
 

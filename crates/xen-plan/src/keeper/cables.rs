@@ -49,7 +49,7 @@ pub struct Cables {
 
 impl Cables {
     /// Whether a timer runs, so that the keeper must decide again soon.
-    pub fn counts_time(&self) -> bool {
+    pub fn has_running_timer(&self) -> bool {
         !self.cut_off.is_empty()
     }
 
@@ -110,14 +110,14 @@ fn evacuations(view: View<'_>) -> BTreeMap<&String, Evacuation<'_>> {
         let Some(enrolment) = situation.wanted(domain) else { continue };
         let cause = match enrolment.bridges().find(|bridge| view.here.unplugged.contains(*bridge)) {
             Some(bridge) => bridge,
-            None if situation.is_odd_for(domain, &situation.node) => STORAGE,
+            None if situation.reaches_fewer_disks_for(domain, &situation.node) => STORAGE,
             None => continue,
         };
         let is_no_better = |node: &str| {
             node == situation.node
                 || situation.unplugged(enrolment, node).is_some()
                 || situation.misses_data(domain, node)
-                || (cause == STORAGE && situation.is_odd_for(domain, node))
+                || (cause == STORAGE && situation.reaches_fewer_disks_for(domain, node))
         };
         if let Some(to) = board.choose_except(domain, enrolment, is_no_better) {
             found.insert(domain, Evacuation { cause, to });

@@ -66,7 +66,7 @@ pub struct Counting {
 }
 
 impl Counting {
-    pub fn counts_time(&self) -> bool {
+    pub fn has_running_timer(&self) -> bool {
         self.waits
     }
 

@@ -48,7 +48,7 @@ pub struct CrashLoops {
 }
 
 impl CrashLoops {
-    pub fn counts_time(&self) -> bool {
+    pub fn has_running_timer(&self) -> bool {
         !self.loops.is_empty()
     }
 

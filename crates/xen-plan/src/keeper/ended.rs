@@ -34,7 +34,7 @@ impl Ended {
         Self { restarts, ..Self::default() }
     }
 
-    pub fn counts_time(&self) -> bool {
+    pub fn has_running_timer(&self) -> bool {
         !self.since.is_empty()
     }
 

@@ -78,7 +78,7 @@ pub struct Hangs {
 }
 
 impl Hangs {
-    pub fn counts_time(&self) -> bool {
+    pub fn has_running_timer(&self) -> bool {
         !self.cases.is_empty()
             || self.xl_fails_since.is_some()
             || !self.starting.is_empty()

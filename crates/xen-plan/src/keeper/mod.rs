@@ -66,7 +66,7 @@ pub struct Here {
     pub lacks: Vec<Need>,
     /// What a failover to this host needs, and does not run or exist here.
     pub missing: BTreeSet<Part>,
-    /// The value of [`Situation::needs_mark`] at the time when `lacks` was computed.
+    /// The value of [`Situation::needs_hash`] at the time when `lacks` was computed.
     pub checked: u32,
     /// The Ethernet addresses of this host's NICs, as in [`Report`].
     pub macs: BTreeSet<String>,
@@ -422,17 +422,17 @@ impl Keeper {
 
     /// Whether a timer is running, so that the keeper must look again soon. Otherwise it can wait for the next event.
     #[must_use]
-    pub fn counts_time(&self) -> bool {
+    pub fn has_running_timer(&self) -> bool {
         !self.work.paused_until.is_empty()
-            || self.order.counts_time()
-            || self.planning.counts_time()
-            || self.refusals.counts_time()
-            || self.crash_loops.counts_time()
-            || self.ended.counts_time()
-            || self.hangs.counts_time()
-            || self.reporting.counts_time()
-            || self.cables.counts_time()
-            || self.counting.counts_time()
+            || self.order.has_running_timer()
+            || self.planning.has_running_timer()
+            || self.refusals.has_running_timer()
+            || self.crash_loops.has_running_timer()
+            || self.ended.has_running_timer()
+            || self.hangs.has_running_timer()
+            || self.reporting.has_running_timer()
+            || self.cables.has_running_timer()
+            || self.counting.has_running_timer()
     }
 
     /// Whether a command of this keeper is under way for the domain.
@@ -449,8 +449,8 @@ impl Keeper {
 
     /// Whether the free memory has changed, and the keeper is waiting to see if the change is permanent.
     #[must_use]
-    pub fn measures_room(&self) -> bool {
-        self.reporting.measures_room()
+    pub fn is_measuring_memory(&self) -> bool {
+        self.reporting.is_measuring_memory()
     }
 
     /// Records the outcome of the command for `domain`.

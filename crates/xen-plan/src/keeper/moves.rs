@@ -214,7 +214,7 @@ impl Moves {
         board.hindrance(domain, enrolment, node).is_none()
             && situation.fault(node).is_none()
             && situation.unplugged(enrolment, node).is_none()
-            && !situation.is_odd_for(domain, node)
+            && !situation.reaches_fewer_disks_for(domain, node)
     }
 }
 

@@ -30,7 +30,7 @@ impl Order {
         }
     }
 
-    pub fn counts_time(&self) -> bool {
+    pub fn has_running_timer(&self) -> bool {
         self.highest_class < u32::MAX
     }
 

@@ -44,7 +44,7 @@ pub struct Planning {
 }
 
 impl Planning {
-    pub fn counts_time(&self) -> bool {
+    pub fn has_running_timer(&self) -> bool {
         self.outdated.is_some() || !self.idle.is_empty()
     }
 

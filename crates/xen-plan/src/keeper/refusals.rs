@@ -32,7 +32,7 @@ pub struct Refusals {
 }
 
 impl Refusals {
-    pub fn counts_time(&self) -> bool {
+    pub fn has_running_timer(&self) -> bool {
         !self.tried.is_empty()
     }
 

@@ -32,11 +32,11 @@ pub struct Reporting {
 }
 
 impl Reporting {
-    pub fn counts_time(&self) -> bool {
+    pub fn has_running_timer(&self) -> bool {
         self.differs.is_some() || self.waits
     }
 
-    pub fn measures_room(&self) -> bool {
+    pub fn is_measuring_memory(&self) -> bool {
         self.differs.is_some()
     }
 

@@ -90,7 +90,7 @@ impl Guest {
         let polling = Polling::new(XL_EXIT_TIMEOUT, POLL_INTERVAL);
         loop {
             let has_ended = !monitor::is_being_copied(name, self.id);
-            let rows = Xl::from_env().list_as_it_is()?;
+            let rows = Xl::from_env().list_with_twins()?;
             let Some(row) = rows.iter().find(|row| row.id == self.id && !row.has_ended()) else { return Ok(false) };
             if has_ended {
                 return Ok(row.is_suspended());

@@ -206,7 +206,7 @@ impl Feed {
             from: plan.from.clone(),
             config: domain.to_xl(),
             memory: guest.memory,
-            cpu: processor::to_travel_with(name, guest.id),
+            cpu: processor::of_departing_guest(name, guest.id),
             queues: Frontend::queues(&plan.frontends),
             epoch: plan.epoch,
         };

@@ -63,7 +63,8 @@ impl World {
                     let to = super::id(&to);
                     let cut_off = self.host(id).kept.unplugged.is_some_and(|since| self.time >= since + 10 * SECOND);
                     self.counts.add("moves from a cable that is out", cut_off.into());
-                    let is_odd = situation.is_odd_for(&domain, &situation.node) && self.has_missed_disk(id);
+                    let is_odd =
+                        situation.reaches_fewer_disks_for(&domain, &situation.node) && self.has_missed_disk(id);
                     self.counts.add("moves from an odd host", is_odd.into());
                     let emptied = cut_off || is_odd || self.was_in_maintenance(from);
                     let verdict = self.check.domains.d4_moves_have_a_cause(&domain, (from, to), emptied);
@@ -115,7 +116,7 @@ impl World {
         Here {
             free: Some(ROOM.saturating_sub(used)),
             domains,
-            checked: situation.needs_mark(),
+            checked: situation.needs_hash(),
             macs: BTreeSet::from([mac(id)]),
             unplugged: kept.unplugged.iter().map(|_| BRIDGE.to_owned()).collect(),
             time,

@@ -200,7 +200,7 @@ impl Years {
                 guest.has[at] = Some(guest.written);
             } else if is_resynced {
                 self.counts.increment("copies resynced");
-                (guest.record, guest.has[at]) = (guest.record.with_whole(&copy.id, now), Some(guest.written));
+                (guest.record, guest.has[at]) = (guest.record.with_in_sync(&copy.id, now), Some(guest.written));
             } else {
                 guest.record.copies[at].fill.get_or_insert(Resync::after(None, Some(0), now));
             }
@@ -224,7 +224,7 @@ impl Years {
         self.note("rebuilds", &format!("{name} on {to}"));
         self.y3_no_newest_data_is_given_up(name, at)?;
         if let Some(guest) = self.guests.get_mut(name) {
-            guest.record = guest.record.with_spoiled(lost, self.now, "");
+            guest.record = guest.record.with_full_resync_due(lost, self.now, "");
             guest.record.copies[at].rebuild_on(to, self.now);
             guest.has[at] = None;
         }

@@ -38,7 +38,7 @@ impl Wire {
     pub fn open(link: &Link, filter: &[Instruction]) -> io::Result<Self> {
         let socket = PacketSocket::open(ETHERTYPE, filter)?;
         socket.set_buffers(64 << 20)?;
-        socket.set_patience(WAIT)?;
+        socket.set_receive_timeout(WAIT)?;
         // Old kernels do not support this. Without it, sending only takes more time.
         let _ = socket.bypass_queue(true);
         socket.bind(link.index)?;

@@ -20,7 +20,7 @@ const MAX_UNAPPLIED_BYTES: usize = 16 << 20;
 
 /// Whether the client may make this request at all.
 pub(crate) fn permitted(caller: &Caller, request: &Request) -> Result<(), Refused> {
-    if caller.may_steer || request.only_looks() {
+    if caller.may_change_state || request.changes_nothing() {
         return Ok(());
     }
     let what = subject(request).map(|subject| format!("{subject}: ")).unwrap_or_default();

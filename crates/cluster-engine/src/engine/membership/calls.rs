@@ -33,7 +33,7 @@ impl View {
     /// Returns a stored configuration. Its secrets are removed for a client that may not change the cluster.
     pub(crate) fn read_conf(&self, caller: &Caller, version: Option<u32>) -> Result<Value, Refused> {
         let mut entry = self.conf_entry(version)?;
-        if !caller.may_steer {
+        if !caller.may_change_state {
             entry.text = entry.text.as_deref().and_then(without_secrets);
         }
         Ok(Value::Conf(entry))

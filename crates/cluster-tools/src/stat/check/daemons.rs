@@ -26,7 +26,7 @@ pub fn of_daemons(situation: &Situation) -> Vec<Finding> {
                 .with(format!("on {host}: {command}"));
             let node = host.clone();
             let daemon = daemon.clone();
-            let cause = if trouble.is_acute() {
+            let cause = if trouble.is_ongoing() {
                 Cause::DaemonDown { node, daemon }
             } else {
                 Cause::DaemonHung { node, daemon }

@@ -53,7 +53,7 @@ impl Client {
 
     /// Describes a lock and its holder, for the message that a waiting command prints.
     #[must_use]
-    pub fn told_of_lock(socket: Option<&std::path::Path>, resource: &str) -> String {
+    pub fn describe_lock_holder(socket: Option<&std::path::Path>, resource: &str) -> String {
         let locks = Self::connect(socket).and_then(|mut client| client.locks()).unwrap_or_default();
         let mut holders = locks.into_iter().filter(|lock| lock.resource == resource).flat_map(|lock| lock.granted);
         match holders.next() {

@@ -211,7 +211,7 @@ impl Record {
 
     /// Returns the record with the copy `id` marked as in sync, because its resync has finished.
     #[must_use]
-    pub fn with_whole(&self, id: &str, now: u64) -> Self {
+    pub fn with_in_sync(&self, id: &str, now: u64) -> Self {
         self.with(id, State::InSync, now, "")
     }
 
@@ -220,12 +220,12 @@ impl Record {
     pub fn with_only(&self, id: &str, now: u64, why: &str) -> Self {
         let array = self.copy(id).map(|copy| &copy.array);
         let others = self.copies.iter().filter(|copy| Some(&copy.array) == array && copy.id != id);
-        others.fold(self.with_whole(id, now), |record, other| record.with_spoiled(&other.id, now, why))
+        others.fold(self.with_in_sync(id, now), |record, other| record.with_full_resync_due(&other.id, now, why))
     }
 
     /// Returns the record with the copy `id` marked as stale and in need of a full resync.
     #[must_use]
-    pub fn with_spoiled(&self, id: &str, now: u64, why: &str) -> Self {
+    pub fn with_full_resync_due(&self, id: &str, now: u64, why: &str) -> Self {
         let mut record = self.with(id, State::Stale, now, why);
         for copy in record.copies.iter_mut().filter(|copy| copy.id == id) {
             if !copy.state.is_incomplete() {
@@ -363,7 +363,7 @@ mod tests {
         assert_eq!(alone.without("b", State::Stale, 9, ""), Err(Last));
         assert_eq!(record.without("c", State::Stale, 9, ""), Err(Last));
         assert_eq!(alone.without("a", State::Stale, 10, "again").unwrap(), alone, "the first reason stays");
-        assert!(alone.with_whole("a", 11).without("b", State::Stale, 12, "").is_ok());
+        assert!(alone.with_in_sync("a", 11).without("b", State::Stale, 12, "").is_ok());
     }
 
     #[test]

@@ -101,7 +101,7 @@ mod tests {
         let text = r#"{"volume":"","id":"b","array":"","current":false,"replaced":true,"disk":"","since":0,"why":"its disk was replaced","state":{"name":"incomplete","since":0}}"#;
         assert_eq!(serde_json::to_string(&next.copies[1]).unwrap(), text);
         assert_eq!(serde_json::from_str::<Copy>(text).unwrap(), next.copies[1]);
-        assert_eq!(next.with_whole("b", 10).copies[1].state, State::InSync);
+        assert_eq!(next.with_in_sync("b", 10).copies[1].state, State::InSync);
         assert_eq!(record.after_replacing(&["a".into()], 9), Err(Last));
         assert_eq!(record.after_replacing(&["c".into()], 9), Ok(record));
     }

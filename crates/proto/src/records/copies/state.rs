@@ -103,12 +103,12 @@ impl Copy {
     /// Whether the copy was taken out for being slow, and it is time to try it again. That is also so if the clock was
     /// set back to before it was taken out.
     #[must_use]
-    pub fn has_rested(&self, now: u64) -> bool {
+    pub fn is_slow_retry_due(&self, now: u64) -> bool {
         matches!(self.state, State::Slow { until } if !(self.since..until).contains(&now))
     }
 
     /// Makes a slow copy stale like any other, so that it is resynced, or rebuilt if its disk has failed meanwhile.
-    pub fn end_rest(&mut self, now: u64) {
+    pub fn end_slow_period(&mut self, now: u64) {
         self.state = State::Stale;
         self.since = now;
     }

@@ -27,16 +27,16 @@ fn change_state(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> Option<(
     let CopyFacts { gates, now, vacated, .. } = *facts;
     let record = &domain.entry.record;
     let volume = &copy.volume;
-    if copy.has_rested(now) {
+    if copy.is_slow_retry_due(now) {
         let mut record = record.clone();
-        record.copies.iter_mut().filter(|own| own.id == copy.id).for_each(|own| own.end_rest(now));
+        record.copies.iter_mut().filter(|own| own.id == copy.id).for_each(|own| own.end_slow_period(now));
         return Some((record, format!("tries {volume} again")));
     }
 
     let seen = gates.get(&copy.id)?;
     if !copy.is_in_sync() {
         let is_back = !vacated.contains(&copy.home) && !copy.state.is_slow() && resync::is_done(facts, domain, copy);
-        return is_back.then(|| (record.with_whole(&copy.id, now), format!("{volume} is in sync again")));
+        return is_back.then(|| (record.with_in_sync(&copy.id, now), format!("{volume} is in sync again")));
     }
 
     let (state, why) = loss(facts, domain, copy, seen)?;
@@ -45,7 +45,7 @@ fn change_state(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> Option<(
     }
     let record = record.without(&copy.id, state, now, why).ok()?;
     // md rewrites an erased superblock from memory, which hides the damage. So force a full resync.
-    let record = if seen.is_blank { record.with_spoiled(&copy.id, now, why) } else { record };
+    let record = if seen.is_blank { record.with_full_resync_due(&copy.id, now, why) } else { record };
     Some((record, format!("goes on without {volume}: {why}")))
 }
 

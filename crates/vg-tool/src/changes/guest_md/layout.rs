@@ -46,7 +46,7 @@ pub fn prepare(session: &Session, cluster: Option<&mut Cluster>, world: &World, 
     for lv in removed {
         // If all copies are removed, the record stays: it is valid again when vgcfgrestore brings them back.
         if let Some(half) = Half::of(cluster, old, lv)?.filter(|half| half.others().any(|other| stays(new, other))) {
-            half.change(cluster, |record| record.with_spoiled(&half.copy.id, now(), "its volume was removed"))?;
+            half.change(cluster, |record| record.with_full_resync_due(&half.copy.id, now(), "its volume was removed"))?;
             let Half { name, domain, .. } = &half;
             session
                 .say

@@ -59,7 +59,7 @@ pub fn check_none(opened: &mut Opened, lv: &Lv) -> Result<()> {
 pub fn rebuild(opened: &mut Opened, lv: &Lv) -> Result<()> {
     let half = half(opened, lv)?;
     half.check_source(opened.group())?;
-    let change = |record: &Record| record.with_spoiled(&half.copy.id, now(), REBUILDING);
+    let change = |record: &Record| record.with_full_resync_due(&half.copy.id, now(), REBUILDING);
     opened.cluster.as_mut().map_or(Ok(()), |cluster| half.change(cluster, change))
 }
 
@@ -103,7 +103,7 @@ pub fn repair(session: &Session, opened: &mut Opened, lv: &Lv, places: Places<'_
     Superblock::erase_with(&extents, |patch| extents.write(patch)).at(&half.name)?;
     let home = home_of(opened, places.hosts, &vg, new);
     let change = |record: &Record| {
-        let mut record = record.with_spoiled(&half.copy.id, now(), REBUILDING);
+        let mut record = record.with_full_resync_due(&half.copy.id, now(), REBUILDING);
         for copy in record.copies.iter_mut().filter(|copy| copy.id == half.copy.id) {
             copy.state = State::Replaced;
             copy.rebuild_on(&home, now());

@@ -173,7 +173,7 @@ fn mark_stale(
 }
 
 fn with_stale_halves(record: &Record, moved: &[String]) -> Record {
-    let mut next = moved.iter().fold(record.clone(), |record, id| record.with_spoiled(id, now(), STALE_REASON));
+    let mut next = moved.iter().fold(record.clone(), |record, id| record.with_full_resync_due(id, now(), STALE_REASON));
     next.copies.iter_mut().filter(|copy| moved.contains(&copy.id)).for_each(forget_place);
     next
 }

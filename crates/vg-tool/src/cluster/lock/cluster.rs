@@ -100,7 +100,7 @@ impl Cluster {
     pub fn lock(&mut self, resource: &str, mode: Mode, command: &str) -> Result<()> {
         let note = format!("pid {} {command}", std::process::id());
         let lock = || self.client.lock(resource, mode, Some(LOCK_TIMEOUT_MS), &note);
-        let granted = nines_cli::saying_what_for(|| Client::told_of_lock(None, resource), lock);
+        let granted = nines_cli::with_wait_notice(|| Client::describe_lock_holder(None, resource), lock);
         granted.map_err(|error| match error.refusal() {
             Some(failure) if matches!(failure.kind, ErrorKind::Busy | ErrorKind::Timeout) => {
                 Stop::failed(format_args!("Can't get lock for {resource}: {}", held_by(failure)))

@@ -342,7 +342,7 @@ fn may_be_elsewhere(situation: &Situation, domain: &Domain) -> Vec<Need> {
 fn another_has(situation: &Situation, need: &Need) -> bool {
     let others = situation.nodes.iter().filter(|(node, _)| **node != situation.node && situation.is_member(node));
     let mut reports = others.filter_map(|(_, node)| node.report.as_ref());
-    reports.any(|report| report.value.checked == situation.needs_mark() && !report.value.lacks.contains(need))
+    reports.any(|report| report.value.checked == situation.needs_hash() && !report.value.lacks.contains(need))
 }
 
 fn refuse_missing(situation: &Situation, name: &str, required: &[Need]) -> anyhow::Result<()> {

@@ -132,7 +132,7 @@ fn scrub_one(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> 
     {
         cluster.change_copies(name, |record| {
             if record.without(id, State::Stale, now(), "") != Err(Last) {
-                *record = record.with_spoiled(id, now(), "a scrub could not read it");
+                *record = record.with_full_resync_due(id, now(), "a scrub could not read it");
             }
         })?;
         writeln!(out, "{name}: {} has unreadable sectors, and is resynced", clean(volume))?;
