@@ -30,27 +30,27 @@ done
 equal 'uses of a transport past the seam' \
     "$(grep -rlE 'aoe_driver|proto::aoe|transport::nvme|new\("aoe-' crates/vg-* crates/xen-* crates/replica crates/cluster-dlm)" ''
 
-# has_floors CRATE FLOORS...: its folders are these floors, from the bottom up. A path that leaves its floor begins with crate.
-has_floors() {
-    crate=$1 floors=
+# has_layers CRATE FLOORS...: its folders are these layers, from the bottom up. A path that leaves its layer begins with crate.
+has_layers() {
+    crate=$1 layers=
     shift
-    for floor; do
-        floors=${floors:+$floors|}$floor
-        equal "imports upwards from $floor in $crate" "$(find "crates/$crate/src/$floor"* -name '*.rs' -exec awk -v floors="$floors" '
+    for layer; do
+        layers=${layers:+$layers|}$layer
+        equal "imports upwards from $layer in $crate" "$(find "crates/$crate/src/$layer"* -name '*.rs' -exec awk -v layers="$layers" '
             /^ *\/\// { next }
-            { gsub("crate::(" floors ")(::|;)", "") }
+            { gsub("crate::(" layers ")(::|;)", "") }
             /crate::|super::super/ || /super::/ && FILENAME ~ /src\/[a-z]+\/mod.rs$/ { print FILENAME ":" FNR }' {} +)" ''
     done
     for file in "crates/$crate"/src/*; do
-        basename "$file" .rs | grep -qxE "lib|main|$floors" || fail "$file is on no floor"
+        basename "$file" .rs | grep -qxE "lib|main|$layers" || fail "$file is on no layer"
     done
 }
-has_floors vg-tool args disks cluster devices changes reports commands
-has_floors vg-keeper log_once decide cluster watch act daemon
+has_layers vg-tool args disks cluster devices changes reports commands
+has_layers vg-keeper log_once decide cluster watch act daemon
 equal "clocks, files, threads and kernel calls in vg-keeper's decisions" \
     "$(grep -rnE '\b(fs|thread|process|nines_sys)(::|[;,}])|\b(Instant|SystemTime|Client)\b' crates/vg-keeper/src/decide)" ''
 
-# xen-domctl's floors are named in its lib.rs. imports_of MODULES: the files of other modules that use them.
+# xen-domctl's layers are named in its lib.rs. imports_of MODULES: the files of other modules that use them.
 imports_of() {
     (cd crates/xen-domctl/src && grep -rlPz "(?m)^(?! *//).*crate::(\{[^}]*)?\b($1)\b" . | grep -vE "^./($1)[./]")
 }

@@ -1,6 +1,6 @@
 //! Starts, lists, stops and moves Xen domains. A cluster lock for each domain says which host runs it.
 //!
-//! There are three floors, and no import leads upwards: `cmd` with `args` and `help`, below them `backup`, and then the rest.
+//! There are three layers, and no import leads upwards: `cmd` with `args` and `help`, below them `backup`, and then the rest.
 #![forbid(unsafe_code)]
 
 mod args;
