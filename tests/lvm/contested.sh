@@ -24,3 +24,4 @@ wait_for 10 test -s "$tmp/writes"
 ours lvchange -q -y --rebuild "$second" v/raid
 wait "$writer"
 equal 'the legs that need a full resync' "$(record | jq -c '.value | fromjson | [.legs[].rebuild]')" '[false,true]'
+ours lvs -a v 2>&1 | grep 'WARNING: v/raid_rimage_1 is a stale leg since '

@@ -19,10 +19,18 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// A cache of the cluster's records for one report. Each field is read when the report first needs it.
 #[derive(Debug, Default)]
 pub struct Records {
-    /// Each copy and the name of its domain, by the id of the volume.
-    copies: OnceCell<HashMap<String, (String, Copy)>>,
+    /// By the id of the volume.
+    copies: OnceCell<HashMap<String, RecordedCopy>>,
     nodes: OnceCell<BTreeMap<String, String>>,
     locks: OnceCell<Option<Locks>>,
+}
+
+/// A copy in a mirror, as the cluster has recorded it.
+#[derive(Debug)]
+pub struct RecordedCopy {
+    /// The domain whose guest keeps the mirror. `None`: the copy is a leg of a mirrored volume.
+    pub domain: Option<String>,
+    pub record: Copy,
 }
 
 /// The holders of each lock, by the name of its resource.
@@ -36,8 +44,8 @@ pub struct Holder {
 }
 
 impl Records {
-    /// The domain and the record of a mirror copy. `None`: the volume is not a copy, or cluster-join does not answer.
-    pub fn of(&self, vg: &Vg, lv: &Lv) -> Option<&(String, Copy)> {
+    /// `None`: the volume is not a copy, or cluster-join does not answer.
+    pub fn of(&self, vg: &Vg, lv: &Lv) -> Option<&RecordedCopy> {
         if !vg.is_clustered() {
             return None;
         }
@@ -58,7 +66,7 @@ impl Records {
 }
 
 /// Reads the records as this host last saw them, so that a report never waits for a majority.
-fn read_copies() -> Option<HashMap<String, (String, Copy)>> {
+fn read_copies() -> Option<HashMap<String, RecordedCopy>> {
     let mut client = Client::connect(None).ok()?;
     let mut keys =
         |prefix: &str| match client.call(Request::Keys { prefix: prefix.into(), stale: true }, Some(REPLY_TIMEOUT)) {
@@ -71,10 +79,14 @@ fn read_copies() -> Option<HashMap<String, (String, Copy)>> {
     entries.sort_by_key(|entry| entry.revision);
     let mut all = HashMap::new();
     for Entry { domain, record, .. } in entries.iter().filter_map(|entry| Entry::read(entry).ok()) {
-        all.extend(record.copies.into_iter().map(|copy| (copy.id.clone(), (domain.clone(), copy))));
+        for copy in record.copies {
+            all.insert(copy.id.clone(), RecordedCopy { domain: Some(domain.clone()), record: copy });
+        }
     }
     let legs = mirrors.iter().filter_map(|entry| Stored::read(entry)?.ok()).flat_map(|stored| stored.mirror.legs);
-    all.extend(legs.map(|leg| (leg.copy.id.clone(), (String::new(), leg.copy))));
+    for leg in legs {
+        all.insert(leg.copy.id.clone(), RecordedCopy { domain: None, record: leg.copy });
+    }
     Some(all)
 }
 

@@ -5,6 +5,7 @@ use lvm2_format::{Lv, Pv, Segment, Vg};
 use nines_proto::records::copies::Copy;
 use nines_sys::dm::Info;
 
+use super::records::RecordedCopy;
 use super::view::{Run, User};
 use super::{Report, Scope, View, fields};
 use crate::devices::{device, own_uuid};
@@ -111,11 +112,11 @@ impl<'a> Row<'a> {
 
     /// The cluster's record of the volume, if it is a copy in a mirror.
     pub fn copy_record(&self) -> Option<&'a Copy> {
-        self.copy().map(|(_, copy)| copy)
+        self.copy().map(|copy| &copy.record)
     }
 
-    /// The domain whose guest mirrors the volume, and the cluster's record of this copy.
-    pub fn copy(&self) -> Option<&'a (String, Copy)> {
+    /// That record, together with who keeps the mirror.
+    pub fn copy(&self) -> Option<&'a RecordedCopy> {
         self.report.records.of(self.vg()?, self.lv?)
     }
 

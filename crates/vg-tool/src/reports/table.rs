@@ -4,6 +4,7 @@ use nines_proto::ctl::utc;
 
 use super::layout::Layout;
 use super::plan::Plan;
+use super::records::RecordedCopy;
 use super::row::Disk;
 use super::select::Arguments;
 use super::{Row, Scope, make};
@@ -44,9 +45,17 @@ pub fn run(session: &Session, objects: Scope) -> Result<u8> {
 }
 
 fn warn_if_stale(session: &Session, row: &Row<'_>) {
-    let Some((domain, copy)) = row.copy().filter(|(_, copy)| !copy.is_in_sync()) else { return };
+    let Some(RecordedCopy { domain, record: copy }) = row.copy() else { return };
+    if copy.is_in_sync() {
+        return;
+    }
+
+    let role = match domain {
+        Some(domain) => format!("copy of domain {domain}"),
+        None => "leg".to_owned(),
+    };
     let volume = &copy.volume;
     let since = utc(copy.since);
     let state = copy.progress().unwrap_or_else(|| copy.why.clone());
-    session.say.warning(format_args!("{volume} is a stale copy of domain {domain} since {since}: {state}."));
+    session.say.warning(format_args!("{volume} is a stale {role} since {since}: {state}."));
 }
