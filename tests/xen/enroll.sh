@@ -31,6 +31,8 @@ refused 'standby needs raid1 volumes, and /dev/vg/spare is not one' '' phy:/dev/
 refused 'none that is read-only' '' phy:/dev/vg/spare,xvda,r --standby
 refused 'too long to be enrolled: .* of 15360 bytes' "# $(head -c 16000 /dev/zero | tr '\0' x)" phy:/dev/vg/spare,xvda,w
 refused "nohost: not one of the cluster's nodes" '' phy:/dev/vg/spare,xvda,w --prefer nohost
+refused "--apart: . db' is not a domain name" '' phy:/dev/vg/spare,xvda,w --apart 'web, db'
+refused '--reset apart takes the option back' '' phy:/dev/vg/spare,xvda,w --apart ''
 
 echo 'a domain that was started with xl alone would run twice'
 guest x '' phy:/dev/vg/spare,xvda,w

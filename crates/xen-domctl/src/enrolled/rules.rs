@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use clap::ValueEnum;
 use nines_cli::{No, log};
 use nines_proto::records::{Enrolment, NEVER};
+use xen_host::domain::check_name;
 use xen_host::pause::parse_limit;
 use xen_plan::Situation;
 
@@ -149,6 +150,12 @@ impl Rules {
                 "" => "--prefer needs a node; --reset prefer takes the option back".into(),
                 node => format!("{node}: not one of the cluster's nodes"),
             }));
+        }
+        for other in self.apart.iter().flatten() {
+            if other.is_empty() {
+                return Err(No("--apart needs a domain; --reset apart takes the option back".into()));
+            }
+            check_name(other).map_err(|why| No(format!("--apart: {}", nines_cli::clean(&why))))?;
         }
         let former = situation.domains.get(name).map(|former| &former.value);
         let wanted = self.applied_to(former);
