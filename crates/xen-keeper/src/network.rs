@@ -8,18 +8,18 @@ use std::path::{Path, PathBuf};
 pub const INTERFACES: &str = "/sys/class/net";
 /// Files that name the interfaces of this host's AoE target and of its aoe driver.
 const STORAGE: [&str; 2] = ["/etc/cluster/exports", "/sys/module/aoe/parameters/aoe_iflist"];
-/// The most addresses of other interfaces than NICs, because the size of a key is limited.
+/// How many addresses are reported besides those of the NICs. The report must fit into one key of the cluster's store.
 const MAX_OTHER_ADDRESSES: usize = 32;
 
 /// The Ethernet addresses that this host's AoE frames can come from, as the aoe driver writes them.
 pub fn addresses() -> BTreeSet<String> {
     let storage = STORAGE.map(|path| fs::read(path).unwrap_or_default()).join(&b'\n');
-    // Without its zero bytes, a table in UTF-16 has the same words.
+    // An editor may have saved the table of exports as UTF-16. Without its zero bytes it has the same words.
     addresses_in(Path::new(INTERFACES), &String::from_utf8_lossy(&storage).replace('\0', ""))
 }
 
-/// The NICs' own addresses, which a bond hides behind one that may move with the system. A container has no NICs, and
-/// is known by its [`addresses`].
+/// The NICs' permanent addresses, which identify the machine. A bond's address does not: it moves with the system disk.
+/// A container has no NICs, and is known by its [`addresses`].
 pub fn nic_addresses() -> BTreeSet<String> {
     let own = |(_, nic): (String, PathBuf)| {
         let present = nic_address(&nic)?;
@@ -45,8 +45,10 @@ fn addresses_in(interfaces: &Path, storage: &str) -> BTreeSet<String> {
 }
 
 /// The bridges that do not lead to the network, although they have a NIC or have had one. A bridge that has never had
-/// one is private on purpose. The folder `wired` has a file for each of the others.
+/// one is private on purpose. To remember which bridges have had a NIC, this function makes a file for each
+/// of them in the folder `wired`.
 pub fn unplugged(interfaces: &Path, wired: &Path) -> BTreeSet<String> {
+    // Each bridge that has had a NIC counts as unplugged, until it is found with a carrier.
     let mut unplugged: BTreeSet<_> = entries(wired).map(|(name, _)| name).collect();
     for (name, bridge) in entries(interfaces).filter(|(_, interface)| interface.join("bridge").exists()) {
         let Some(has_carrier) = has_carrier(&bridge) else { continue };

@@ -4,6 +4,7 @@
 //! it runs degraded, and when an attempt is repeated. All times of the type `Duration` count from the start of
 //! vg-keeper.
 //!
+//! A "gate" is a device in front of a copy, which holds failed requests back until vg-keeper has decided about the disk.
 //! To "heal" a domain is to attach its stale copies to the guest again, with `xen-domctl heal`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,7 +61,7 @@ pub struct Rounds {
     unreached: BTreeSet<String>,
     /// When the cluster was last asked. `None`: it has to be asked in the next round.
     last_read: Option<Duration>,
-    /// When the cluster was last found unchanged since then.
+    /// When the keys and locks were last found to be as they were at `last_read`.
     unchanged: Duration,
     /// A disk has appeared since the last attempt to reconnect one.
     has_new_disk: bool,

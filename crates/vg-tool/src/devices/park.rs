@@ -1,5 +1,8 @@
 //! Parks a mirrored volume while its domain migrates. A parked volume is not active and has no lock. But it has a
 //! device that a domain can keep open, and in which requests wait until the volume is activated again.
+//!
+//! That device stays when the volume is parked, and is suspended. Below it, the mirror is replaced by a placeholder, which
+//! leads to no disk.
 
 use lvm2_format::Lv;
 use lvm2_format::mirrored::Mirrored;
@@ -101,6 +104,7 @@ impl Activation<'_> {
         if self.mapper.status(&dm_uuid(vg, lv)).at(&lv.name)?.is_some_and(|info| info.live_table) {
             self.mapper.suspend(&self.front(vg, lv)?, false).at(&lv.name)?;
         }
+        // The volume is completely parked now, so the intent file of a killed command can go.
         self.begin(vg, lv)?.intent.end()?;
         Err(stop)
     }

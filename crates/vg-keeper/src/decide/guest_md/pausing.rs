@@ -62,7 +62,8 @@ fn runs_on_stale_copy(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Co
     }
     let Some(own) = superblock(gates, copy) else { return false };
     let is_overwritten = |partner: &Copy| superblock(gates, partner).is_some_and(Superblock::is_unfinished);
-    own.counts(own)
+    let is_active_member = own.counts(own);
+    is_active_member
         && !own.is_unfinished()
         && (own.active() == 1 || domain.entry.record.partners(copy).all(is_overwritten))
 }
