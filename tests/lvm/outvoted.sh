@@ -20,6 +20,20 @@ ours vgcreate -q -s 1M $small v "$a" "$b" "$c"
 create raid -m 1 v "$a" "$b"
 for node in 1 2 3; do reaches $node "$a" "$b" "$c"; done
 
+echo 'a new disk counts against a host only when it has had the time to find it'
+new_disk d 32M && d=$disk
+watches 3 "$a" "$b" "$c"
+slow=$pid
+sees 1 "$a" "$b" "$c" "$d"
+ours vgextend -q v "$d"
+for node in 1 2; do reaches $node "$a" "$b" "$c" "$d"; done
+is_blamed() { cluster-stat --check --json | jq -r '.findings[].what' | grep "$net.3 misses disks"; }
+! is_blamed || fail 'node 3 is blamed at once'
+wait_for 25 is_blamed
+end "$slow"
+ours vgreduce -q v "$d"
+for node in 1 2 3; do reaches $node "$a" "$b" "$c"; done
+
 echo 'a link that fails during a change'
 # cut_at NUMBER: node 3 loses the other hosts' disks at that write to them.
 cut_at() {

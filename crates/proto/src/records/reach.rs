@@ -54,6 +54,9 @@ pub struct Disks {
     /// The [`Group::size`] that this view is about. It stays behind while the host looks for a disk that was added.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<u64>,
+    /// The other disks that the group had at that size: the host cannot read them, and they were not its own.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub missed: BTreeSet<String>,
 }
 
 /// Why a host cannot read a disk that has returned no error.
@@ -121,6 +124,12 @@ impl Disks {
         } else {
             Some(now)
         };
+    }
+
+    /// Whether this view says anything about the disk `id`.
+    #[must_use]
+    pub fn knows(&self, id: &str) -> bool {
+        [&self.own, &self.remote, &self.failed, &self.missed].iter().any(|ids| ids.contains(id))
     }
 
     fn read(&self) -> impl Iterator<Item = &String> {
@@ -200,16 +209,25 @@ impl Views {
         Self::new(self.reports, self.members, self.behind, self.size)
     }
 
-    /// Whether the group has grown since the report of `node`. Such a report cannot show that the host misses a disk.
-    fn is_outdated(&self, node: &str) -> bool {
-        self.reports.get(node).and_then(|disks| disks.size).is_some_and(|reported| reported < self.size)
+    /// Whether the disk `id` was added after the report of `node`. That report cannot show that the host misses it.
+    fn is_new_to(&self, node: &str, id: &str) -> bool {
+        let Some(report) = self.reports.get(node) else { return false };
+        let has_grown = report.size.is_some_and(|reported| reported < self.size);
+        let finds_group = report.read().next().is_some();
+        has_grown && finds_group && !report.knows(id)
     }
 
     /// The members that read a disk which counts, and which `node` misses.
     pub fn against<'a>(&'a self, node: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-        let own = if self.is_outdated(node) { None } else { self.counted.get(node) };
-        let others = self.counted.iter().filter(move |(_, disks)| own.is_some_and(|own| !disks.is_subset(own)));
-        others.map(|(other, _)| other.as_str())
+        let mut against = Vec::new();
+        if let Some(own) = self.counted.get(node) {
+            for (other, disks) in &self.counted {
+                if disks.difference(own).any(|id| !self.is_new_to(node, id)) {
+                    against.push(other.as_str());
+                }
+            }
+        }
+        against.into_iter()
     }
 
     /// Whether fewer than half of the hosts read a disk that `node` misses. Hosts vote, not disks: one host may have
@@ -239,11 +257,9 @@ impl Views {
     /// Whether `node` is known to miss a disk that works in the member `home`.
     #[must_use]
     pub fn misses_disk_of(&self, node: &str, home: &str) -> bool {
-        if self.is_outdated(node) {
-            return false;
-        }
         let (Some(own), Some(theirs)) = (self.reports.get(node), self.reports.get(home)) else { return false };
-        self.members.contains(home) && theirs.own.iter().any(|id| !own.own.contains(id) && !own.remote.contains(id))
+        let misses = |id: &String| !own.own.contains(id) && !own.remote.contains(id) && !self.is_new_to(node, id);
+        self.members.contains(home) && theirs.own.iter().any(misses)
     }
 
     /// The members that cannot read a disk of their own, each with its view.
@@ -370,6 +386,17 @@ mod tests {
         let after_search = after_growth(3);
         assert_eq!(after_search.side("0"), Side::Odd);
         assert!(after_search.misses_disk_of("0", "2"));
+    }
+
+    #[test]
+    fn a_new_disk_does_not_excuse_a_host_for_the_old_ones() {
+        let mut pair = views("AC B", "");
+        pair.size = 3;
+        let report = pair.reports.get_mut("1").unwrap();
+        report.size = Some(2);
+        report.missed.insert("a".into());
+        assert_eq!([pair.side("0"), pair.side("1")], [Side::Tie; 2]);
+        assert!(pair.misses_disk_of("1", "0"));
     }
 
     #[test]

@@ -117,7 +117,7 @@ struct Watch {
     searched: Option<(SearchInputs, Instant)>,
     /// All disks of the groups worked in the last round.
     all_work: bool,
-    /// When this host, which read all disks, saw a group grow. `None` once it reads the new disks too.
+    /// When this host saw a group grow. `None` once it has reported the new size.
     growth_seen: Option<Instant>,
     /// The ids of the disks that vg-tool could not write. They count as failed.
     unwritable: BTreeSet<String>,
@@ -158,11 +158,9 @@ impl Watch {
         let key = keys::reach(&client.status()?.node);
         let (_, entry) = client.get(&key, true)?;
         let former: Reach = entry.as_ref().and_then(|it| serde_json::from_str(&it.value).ok()).unwrap_or_default();
-        let all_worked_before = self.all_work;
-        let mut reach = self.read(groups.keys(), &former);
-        let is_looking = self.is_looking_for_new_disks(&groups, &former, all_worked_before);
-        for (id, disks) in &mut reach.groups {
-            disks.size = if is_looking { reported_size(&former, id) } else { groups.get(id).map(|group| group.size) };
+        let mut reach = self.read(&groups, &former);
+        if self.is_looking_for_new_disks(&reach, &former, &groups) {
+            leave_out_new_disks(&mut reach, &former);
         }
         self.note_slow(&groups);
         if reach != former {
@@ -173,18 +171,22 @@ impl Watch {
     }
 
     /// Whether a group has gained a disk that this host may yet find. Until then nobody should conclude that it misses one.
-    fn is_looking_for_new_disks(&mut self, groups: &Groups, former: &Reach, all_worked_before: bool) -> bool {
-        let has_grown =
-            groups.iter().any(|(id, group)| reported_size(former, id).is_some_and(|size| size < group.size));
+    fn is_looking_for_new_disks(&mut self, reach: &Reach, former: &Reach, groups: &Groups) -> bool {
+        let mut has_grown = false;
+        let mut misses_new_disk = false;
+        for (id, disks) in &reach.groups {
+            let Some(former) = former.groups.get(id) else { continue };
+            has_grown |= former.size.is_some() && former.size < disks.size;
+            misses_new_disk |= disks.missed.iter().any(|id| !former.knows(id));
+        }
         let has_searched =
             self.search.is_none() && self.searched.as_ref().is_some_and(|(inputs, _)| inputs.groups == *groups);
-        let has_found_all = has_searched && self.all_work;
-        if !has_grown || has_found_all {
+        if !has_grown || (has_searched && !misses_new_disk) {
             self.growth_seen = None;
-        } else if all_worked_before && self.growth_seen.is_none() {
-            self.growth_seen = Some(Instant::now());
+            return false;
         }
-        self.growth_seen.is_some_and(|seen| seen.elapsed() < NEW_DISK_TIMEOUT)
+        let seen = self.growth_seen.get_or_insert_with(Instant::now);
+        seen.elapsed() < NEW_DISK_TIMEOUT
     }
 
     /// Notes the slow disks of each group whose newest metadata is on a quick one too. A failure costs starts only time.
@@ -239,11 +241,11 @@ impl Watch {
     }
 
     /// Reads the labels. Returns the report that follows `former`.
-    fn read<'a>(&mut self, groups: impl Iterator<Item = &'a String>, former: &Reach) -> Reach {
+    fn read(&mut self, groups: &Groups, former: &Reach) -> Reach {
         let mut reach = Reach::default();
         let mut all_work = true;
         let mut room = MOST_LOST;
-        for group in groups {
+        for (group, GroupState { size, .. }) in groups {
             let listed: BTreeMap<_, _> = (self.devices.iter().flatten())
                 .filter_map(|((of, id), disk)| (of == group).then_some((id, disk)))
                 .collect();
@@ -260,6 +262,8 @@ impl Watch {
                 State::Fails | State::Absent(_) => None,
             }));
             disks.failed.retain(|id| listed.is_empty() || listed.contains_key(id));
+            disks.size = Some(*size);
+            disks.missed = listed.keys().filter(|id| !disks.knows(id)).map(|id| (*id).clone()).collect();
             let failed = disks.failed.iter().filter_map(|id| listed.get(id));
             disks.lost = failed.flat_map(|disk| &disk.volumes).take(room).cloned().collect();
             room -= disks.lost.len();
@@ -277,8 +281,13 @@ impl Watch {
     }
 }
 
-fn reported_size(report: &Reach, group: &str) -> Option<u64> {
-    report.groups.get(group)?.size
+/// Keeps the report at the sizes of the `former` one, and silent about the new disks that this host has not found.
+fn leave_out_new_disks(reach: &mut Reach, former: &Reach) {
+    for (id, disks) in &mut reach.groups {
+        let Some(former) = former.groups.get(id) else { continue };
+        disks.size = former.size;
+        disks.missed.retain(|id| former.knows(id));
+    }
 }
 
 /// Notes the models of the failed disks and of this host's own, and the LUKS devices of its own.
