@@ -46,9 +46,16 @@ pub fn erase(session: &Session, vg: &Vg, lv: &Lv, hosts: &[String], deadline: Op
     let nodes = if vg.is_clustered() && total > MAX_BYTES_ERASED_LOCALLY { nodes_by_owner() } else { BTreeMap::new() };
     let mut own = Ranges::new();
     let mut remote: BTreeMap<&String, Ranges> = BTreeMap::new();
+    // Each place costs an order of its own, even the small one with a leg's superblock.
+    let mut allowance = MAX_BYTES_ERASED_LOCALLY;
     for place in places {
+        let length = place.bytes.end - place.bytes.start;
         match nodes.get(&hosts[place.pv]) {
-            Some(node) => remote.entry(node).or_default().push(place.bytes),
+            Some(node) if length > allowance => remote.entry(node).or_default().push(place.bytes),
+            Some(_) => {
+                allowance -= length;
+                own.push(place.bytes);
+            }
             None => own.push(place.bytes),
         }
     }
