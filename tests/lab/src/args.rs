@@ -40,6 +40,8 @@ pub enum Command {
         #[arg(long, value_name = "NODE", requires = "flaws")]
         medium_errors: Vec<Node>,
     },
+    /// Build the image that the hosts boot, as the first `up` would.
+    Image,
     /// Pass a disk's requests on, with the flaws in a folder.
     #[command(hide = true)]
     Relay { server: PathBuf, folder: PathBuf },

@@ -40,6 +40,7 @@ pub fn main(args: Args) -> Result<Exit> {
             let medium_errors = medium_errors.into_iter().map(Node::number).collect();
             up(&lab, &Settings { xen: !no_xen, nodes, mem, disks, system, flaws, medium_errors })
         }
+        Command::Image => image::build().map(|_| Exit::Ok),
         Command::Relay { server, folder } => flaws::relay(&server, &folder).map(|()| Exit::Ok),
         Command::Watch { sockets } => no_space::watch(&sockets).map(|()| Exit::Ok),
         Command::Down => {

@@ -24,16 +24,30 @@ pub const FILES: [&str; 3] = ["xen", "vmlinux", "initrd"];
 pub fn provide(boot: &Path, system: Option<&Path>) -> Result<()> {
     match system {
         Some(system) => link(boot, FILES.map(|name| system.join(name))),
-        None => provide_own(boot),
+        None => {
+            let image = build()?;
+            link(boot, image.files)
+        }
     }
 }
 
+/// The lab's own image in the cache.
+#[derive(Debug)]
+pub struct Image {
+    files: [PathBuf; 3],
+    /// Keeps other labs from deleting the files.
+    _lock: Flock<File>,
+}
+
 /// Builds the layers that are not in the cache.
-fn provide_own(boot: &Path) -> Result<()> {
+///
+/// # Errors
+/// As [`provide`].
+pub fn build() -> Result<Image> {
     let cache = cache_dir()?;
     fs::create_dir_all(&cache).with_context(|| cache.display().to_string())?;
     let lock = File::create(cache.join("lock")).with_context(|| cache.display().to_string())?;
-    let _lock = Flock::lock(lock, FlockArg::LockExclusive).map_err(|(_, errno)| errno).context("cache")?;
+    let lock = Flock::lock(lock, FlockArg::LockExclusive).map_err(|(_, errno)| errno).context("cache")?;
 
     let recipe = Path::new(RECIPE);
     let agent = program("lab-agent")?;
@@ -56,7 +70,7 @@ fn provide_own(boot: &Path) -> Result<()> {
         let programs = [&host.join("host.cpio"), &agent, &records];
         script("add-programs").args(programs).arg(out).status().context("add-programs").and_then(succeeded)
     })?;
-    link(boot, [host.join("xen"), host.join("vmlinux"), initrd])
+    Ok(Image { files: [host.join("xen"), host.join("vmlinux"), initrd], _lock: lock })
 }
 
 fn link(boot: &Path, files: [PathBuf; 3]) -> Result<()> {
