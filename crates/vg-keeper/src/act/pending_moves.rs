@@ -31,11 +31,17 @@ const MOVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Each activation also looks for that disk.
 const REBUILD_INTERVAL: Duration = Duration::from_secs(20);
 
+/// How long a group is left to the command that erases extents in it. Most such commands end sooner, and a run of
+/// vg-tool on each host would only hold them up.
+const ERASING_DELAY: Duration = Duration::from_secs(15);
+
 /// The runs of vg-tool for one group.
 #[derive(Debug, Default)]
 struct Runs {
     thread: Option<JoinHandle<Result<(), String>>>,
     ended: Option<Instant>,
+    /// Since when the group has had extents that are being erased.
+    erasing_since: Option<Instant>,
     last_error: LastError,
     failures: Failures,
 }
@@ -71,7 +77,10 @@ fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Sta
             if let Some(error) = runs.failures.lasting_error(&group, is_filling) {
                 failing.push(Stall { kind: Stalled::Work, volume: group.name.clone(), detail: error.into() });
             }
-            if let Some(pause) = pause_between_runs(group_id, &group, is_filling) {
+            is_unfinished |= group.erasing > 0;
+            let has_rebuilds = is_filling || group.rebuilds > 0;
+            let has_lasting_erasure = runs.has_lasting_erasure(&group);
+            if let Some(pause) = pause_between_runs(group_id, &group, has_rebuilds || has_lasting_erasure) {
                 runs.run_if_due(group, is_filling, pause);
                 is_unfinished = true;
             }
@@ -95,10 +104,9 @@ fn unfilled_mirrors(client: &mut Client) -> Result<Vec<Stored>, ClientError> {
     Ok(mirrors.filter(|stored| stored.mirror.legs.iter().any(is_new)).collect())
 }
 
-/// How long to wait between two runs of vg-tool for the group. `is_filling`: a new leg in it is not in sync yet.
-/// `None`: the group has no pending work.
-fn pause_between_runs(id: &str, group: &Group, is_filling: bool) -> Option<Duration> {
-    let is_rebuilding = is_filling || group.rebuilds > 0 || group.erasing > 0;
+/// How long to wait between two runs of vg-tool for the group. `is_rebuilding`: a new copy in it is yet to be
+/// erased or filled. `None`: the group has no pending work.
+fn pause_between_runs(id: &str, group: &Group, is_rebuilding: bool) -> Option<Duration> {
     if mapped::held().iter().any(|uuid| uuid.contains(id)) {
         // A vg-tool has suspended a volume and may have been killed. A guest waits, so poll often.
         Some(POLL_INTERVAL)
@@ -117,6 +125,16 @@ impl Runs {
         let reported = inherited.iter().find(|stall| stall.kind == Stalled::Work && stall.volume == group.name);
         let failures = reported.map(|stall| Failures::inherited(group, stall.detail.clone()));
         Self { failures: failures.unwrap_or_default(), ..Self::default() }
+    }
+
+    /// Whether extents have been waiting to be erased for [`ERASING_DELAY`], as after a command that was killed.
+    fn has_lasting_erasure(&mut self, group: &Group) -> bool {
+        if group.erasing == 0 {
+            self.erasing_since = None;
+            return false;
+        }
+        let since = self.erasing_since.get_or_insert_with(Instant::now);
+        since.elapsed() >= ERASING_DELAY
     }
 
     /// Starts vg-tool for the group, unless the last run is still going on or has ended less than `pause` ago.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use lvm2_format::{Lv, Vg};
 use nines_proto::records::{Order, keys};
 
-use super::piece::{erase_from, places};
+use super::piece::{Settled, erase_from, places};
 use crate::args::progress::Progress;
 use crate::args::stop::{OK, Result, Stop};
 use crate::changes::forward;
@@ -69,9 +69,10 @@ pub fn erase(session: &Session, vg: &Vg, lv: &Lv, hosts: &[String], deadline: Op
     };
     let progress = Progress::new(session.say, "erasing", total);
     let erase_here = |mut ranges: Ranges| {
+        let mut settled = Settled::default();
         erasure.advance(&mut ranges, |from| {
             progress.show(erasure.done.load(Relaxed));
-            erase_from(session, &vg.name, &lv.name, from)
+            erase_from(session, &vg.name, &lv.name, from, &mut settled)
         })
     };
     thread::scope(|scope| {
@@ -104,7 +105,7 @@ impl Erasure {
     fn advance<E>(
         &self,
         ranges: &mut [Range<u64>],
-        step: impl Fn(u64) -> std::result::Result<u64, E>,
+        mut step: impl FnMut(u64) -> std::result::Result<u64, E>,
     ) -> std::result::Result<(), E> {
         for range in ranges {
             while !range.is_empty() && self.deadline.is_none_or(|deadline| Instant::now() < deadline) {

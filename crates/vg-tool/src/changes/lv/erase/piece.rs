@@ -1,7 +1,9 @@
 //! Writes zeros to a part of a volume, straight to its disk.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use lvm2_format::{Lv, Vg};
@@ -51,12 +53,27 @@ pub fn places(vg: &Vg, lv: &Lv) -> Vec<Place> {
     places
 }
 
+/// The disks whose late writes a series of steps has waited for. Once is enough, because no other host writes to the
+/// extents of that series.
+#[derive(Debug, Default)]
+pub struct Settled(BTreeSet<PathBuf>);
+
+impl Settled {
+    fn wait_for(&mut self, device: &Device) -> std::result::Result<(), String> {
+        if !self.0.contains(&device.path) {
+            transport::late_writes::wait_for([device.path.clone()])?;
+            self.0.insert(device.path.clone());
+        }
+        Ok(())
+    }
+}
+
 /// Erases a reserve or a new half from the byte `from` on, at most to the end of that [`Place`]. Returns up to where the
 /// zeros are durable.
 ///
 /// # Errors
 /// The volume is of another kind, or is gone. Or the disk fails.
-pub fn erase_from(session: &Session, group: &str, volume: &str, from: u64) -> Result<u64> {
+pub fn erase_from(session: &Session, group: &str, volume: &str, from: u64, settled: &mut Settled) -> Result<u64> {
     session.refuse_test()?;
     let mut opened = Opened::lock_and_read(session, group, Purpose::Activate)?;
     let vg = opened.vg();
@@ -74,7 +91,8 @@ pub fn erase_from(session: &Session, group: &str, volume: &str, from: u64) -> Re
     drop(opened);
 
     let start = place.on_disk.start + (from - place.bytes.start);
-    let erased = transport::late_writes::wait_for([device.path.clone()])
+    let erased = settled
+        .wait_for(&device)
         .at(&name)
         .and_then(|()| step(&disk, &device, start..place.on_disk.end, hold.cluster.as_ref(), group));
     hold.release(&vg, lv);
