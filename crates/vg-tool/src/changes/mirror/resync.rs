@@ -13,7 +13,7 @@ use super::differences::repair_from;
 use crate::args::options::{Opt, bad_value, opt};
 use crate::args::size;
 use crate::args::stop::{Context, Result, Stop};
-use crate::changes::lv::erase::{Settled, erase_from};
+use crate::changes::lv::erase::erase_from;
 use crate::changes::opened::{Opened, Purpose};
 use crate::changes::sectors::{mend_unreadable, zero_unreadable};
 use crate::changes::session::Session;
@@ -46,7 +46,7 @@ pub const OPTIONS: &[Opt] = &[
 pub fn change(session: &Session, group: &str, volume: &str) -> Result<()> {
     if let Some(text) = session.options.value("erase-from") {
         let from = text.parse().map_err(|_| bad_value("erase-from", text))?;
-        let next = erase_from(session, group, volume, from, &mut Settled::default())?;
+        let next = erase_from(session, group, volume, from)?;
         return writeln!(nines_cli::stdout(), "{next}").at("stdout");
     }
     if let Some(leg) = session.options.value("repair-from") {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use lvm2_format::{Lv, Vg};
 use nines_proto::records::{Order, keys};
 
-use super::piece::{Settled, erase_from, places};
+use super::piece::{erase_step, places};
 use crate::args::progress::Progress;
 use crate::args::stop::{OK, Result, Stop};
 use crate::changes::forward;
@@ -69,10 +69,9 @@ pub fn erase(session: &Session, vg: &Vg, lv: &Lv, hosts: &[String], deadline: Op
     };
     let progress = Progress::new(session.say, "erasing", total);
     let erase_here = |mut ranges: Ranges| {
-        let mut settled = Settled::default();
-        erasure.advance(&mut ranges, |from| {
+        erasure.advance(&mut ranges, |left| {
             progress.show(erasure.done.load(Relaxed));
-            erase_from(session, &vg.name, &lv.name, from, &mut settled)
+            erase_step(session, &vg.name, &lv.name, left)
         })
     };
     thread::scope(|scope| {
@@ -100,19 +99,27 @@ pub fn erase(session: &Session, vg: &Vg, lv: &Lv, hosts: &[String], deadline: Op
     Ok(erasure.done.load(Relaxed) == total)
 }
 
+fn remove_first_bytes(ranges: &mut Ranges, mut count: u64) {
+    for range in ranges.iter_mut() {
+        let removed = count.min(range.end - range.start);
+        range.start += removed;
+        count -= removed;
+    }
+    ranges.retain(|range| !range.is_empty());
+}
+
 impl Erasure {
-    /// Empties the `ranges`, as far as the deadline allows. `step` erases from a byte on, and returns the next one.
+    /// Empties the `ranges`, as far as the deadline allows. `step` erases the first bytes of what is left, and returns
+    /// how many.
     fn advance<E>(
         &self,
-        ranges: &mut [Range<u64>],
-        mut step: impl FnMut(u64) -> std::result::Result<u64, E>,
+        ranges: &mut Ranges,
+        step: impl Fn(&[Range<u64>]) -> std::result::Result<u64, E>,
     ) -> std::result::Result<(), E> {
-        for range in ranges {
-            while !range.is_empty() && self.deadline.is_none_or(|deadline| Instant::now() < deadline) {
-                let next = step(range.start)?.min(range.end);
-                self.done.fetch_add(next - range.start, Relaxed);
-                range.start = next;
-            }
+        while !ranges.is_empty() && self.deadline.is_none_or(|deadline| Instant::now() < deadline) {
+            let erased = step(ranges)?;
+            self.done.fetch_add(erased, Relaxed);
+            remove_first_bytes(ranges, erased);
         }
         Ok(())
     }
@@ -121,7 +128,8 @@ impl Erasure {
     fn order(&self, node: &str, mut ranges: Ranges) -> Option<Ranges> {
         let key = keys::orders(node) + &self.id;
         let first = ranges[0].start;
-        let outcome = self.advance(&mut ranges, |from| {
+        let outcome = self.advance(&mut ranges, |left| {
+            let Range { start: from, end } = left[0];
             // A host that has answered before may only be busy, or be starting its vg-keeper again.
             let tries = if from == first { 1 } else { TRIES };
             for _ in 0..tries {
@@ -129,7 +137,7 @@ impl Erasure {
                     break;
                 }
                 if let Some(next) = self.order_step(&key, from) {
-                    return Ok(next);
+                    return Ok(next.min(end) - from);
                 }
             }
             Err(())
@@ -137,12 +145,26 @@ impl Erasure {
         if outcome.is_err() { Some(ranges) } else { None }
     }
 
-    /// Has another host run [`erase_from`], through the cluster key `key`. Returns the next byte to erase, or `None` if
+    /// Has another host run [`super::erase_from`], through the cluster key `key`. Returns the next byte to erase, or `None` if
     /// the host has failed or made no progress.
     fn order_step(&self, key: &str, from: u64) -> Option<u64> {
         let args = ["lvchange", "--erase-from", &from.to_string(), "--", &self.name].map(str::to_owned).into();
         let Ok(Ok(answer)) = forward::ask(key, &Order { args, ..Order::default() }) else { return None };
         let next: u64 = answer.stdout.trim().parse().ok()?;
         if answer.status == OK && next > from { Some(next) } else { None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_may_end_within_a_later_range() {
+        let mut ranges = vec![0..4, 10..20, 30..40];
+        remove_first_bytes(&mut ranges, 7);
+        assert_eq!(ranges, [13..20, 30..40]);
+        remove_first_bytes(&mut ranges, 17);
+        assert!(ranges.is_empty());
     }
 }

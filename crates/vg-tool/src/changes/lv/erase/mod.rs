@@ -14,7 +14,7 @@ mod samples;
 use lvm2_edit::{VolumeProperty, hand_out, is_reserve, is_unerased, rename_volume, reserve};
 use lvm2_format::{Lv, Vg};
 use nines_proto::ctl::Mode;
-pub use piece::{Settled, erase_from, erase_new_disk, places};
+pub use piece::{erase_from, erase_new_disk, places};
 use samples::Samples;
 
 use crate::args::options::{Opt, opt};

@@ -1,9 +1,7 @@
 //! Writes zeros to a part of a volume, straight to its disk.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use lvm2_format::{Lv, Vg};
@@ -23,6 +21,8 @@ use crate::disks::dev::Device;
 const STEP_TIME_LIMIT: Duration = Duration::from_secs(5);
 /// Requests are sized to take about this long, because guests' requests wait behind them.
 const REQUEST_TIME_TARGET: Duration = Duration::from_millis(100);
+/// A step has the disk of each of its ranges open, so it takes at most this many.
+const MAX_RANGES: usize = 64;
 const SMALLEST_REQUEST: u64 = 4 << 20;
 const LARGEST_REQUEST: u64 = 4 << 30;
 
@@ -53,27 +53,29 @@ pub fn places(vg: &Vg, lv: &Lv) -> Vec<Place> {
     places
 }
 
-/// The disks whose late writes a series of steps has waited for. Once is enough, because no other host writes to the
-/// extents of that series.
-#[derive(Debug, Default)]
-pub struct Settled(BTreeSet<PathBuf>);
-
-impl Settled {
-    fn wait_for(&mut self, device: &Device) -> std::result::Result<(), String> {
-        if !self.0.contains(&device.path) {
-            transport::late_writes::wait_for([device.path.clone()])?;
-            self.0.insert(device.path.clone());
-        }
-        Ok(())
-    }
+/// Bytes of a disk that are about to be erased.
+struct Target {
+    device: Device,
+    disk: File,
+    bytes: Range<u64>,
 }
 
 /// Erases a reserve or a new half from the byte `from` on, at most to the end of that [`Place`]. Returns up to where the
 /// zeros are durable.
 ///
 /// # Errors
-/// The volume is of another kind, or is gone. Or the disk fails.
-pub fn erase_from(session: &Session, group: &str, volume: &str, from: u64, settled: &mut Settled) -> Result<u64> {
+/// As [`erase_step`].
+pub fn erase_from(session: &Session, group: &str, volume: &str, from: u64) -> Result<u64> {
+    let rest = from..u64::MAX;
+    Ok(from + erase_step(session, group, volume, &[rest])?)
+}
+
+/// Erases these ranges of a reserve or a new half in their order, for about [`STEP_TIME_LIMIT`]. A range ends with its
+/// [`Place`] at the latest. Returns how many zeros are durable.
+///
+/// # Errors
+/// The volume is of another kind, or is gone. Or a disk fails.
+pub fn erase_step(session: &Session, group: &str, volume: &str, ranges: &[Range<u64>]) -> Result<u64> {
     session.refuse_test()?;
     let mut opened = Opened::lock_and_read(session, group, Purpose::Activate)?;
     let vg = opened.vg();
@@ -82,21 +84,42 @@ pub fn erase_from(session: &Session, group: &str, volume: &str, from: u64, settl
         Some(lv) if is_reserve(&lv) || need(&mut opened, lv)? == Need::ZerosNow => lv,
         _ => return Err(Stop::failed(format_args!("Cannot erase {name}: no command has reserved it for that."))),
     };
-    let place = places(&vg, lv).into_iter().find(|place| place.bytes.contains(&from));
-    let place = place.ok_or("ends before the range to erase").at(&name)?;
-    let found = opened.group().devices[place.pv].ok_or("its disk is missing").at(&name)?;
-    let device = opened.world.pvs[found].device.clone();
-    let disk = File::options().write(true).open(&device.path).at(device.name())?;
+    let places = places(&vg, lv);
+    let mut targets = Vec::new();
+    for range in ranges.iter().take(MAX_RANGES) {
+        let place = places.iter().find(|place| place.bytes.contains(&range.start));
+        let place = place.ok_or("ends before the range to erase").at(&name)?;
+        let found = opened.group().devices[place.pv].ok_or("its disk is missing").at(&name)?;
+        let device = opened.world.pvs[found].device.clone();
+        let disk = File::options().write(true).open(&device.path).at(device.name())?;
+        let start = place.on_disk.start + (range.start - place.bytes.start);
+        let length = range.end.min(place.bytes.end) - range.start;
+        targets.push(Target { device, disk, bytes: start..start + length });
+    }
     let hold = Hold::take(session, &vg, lv)?;
     drop(opened);
 
-    let start = place.on_disk.start + (from - place.bytes.start);
-    let erased = settled
-        .wait_for(&device)
+    let paths = targets.iter().map(|target| target.device.path.clone());
+    let erased = transport::late_writes::wait_for(paths)
         .at(&name)
-        .and_then(|()| step(&disk, &device, start..place.on_disk.end, hold.cluster.as_ref(), group));
+        .and_then(|()| erase_in_order(&targets, hold.cluster.as_ref(), group));
     hold.release(&vg, lv);
-    Ok(from + erased?)
+    erased
+}
+
+/// Erases one target after the other, for about [`STEP_TIME_LIMIT`]. Returns how many zeros are durable.
+fn erase_in_order(targets: &[Target], lock: Option<&Cluster>, group: &str) -> Result<u64> {
+    let deadline = Instant::now() + STEP_TIME_LIMIT;
+    let mut done = 0;
+    for Target { device, disk, bytes } in targets {
+        let erased = write_zeros(disk, device, bytes.clone(), deadline, lock, group)?;
+        done += erased;
+        let is_complete = erased == bytes.end - bytes.start;
+        if !is_complete || Instant::now() >= deadline {
+            break;
+        }
+    }
+    Ok(done)
 }
 
 /// Erases these bytes of a device that is about to join `group`. Nothing is written after `lock` is lost.
@@ -118,7 +141,7 @@ pub fn erase_new_disk(
     for mut range in ranges.iter().cloned() {
         while !range.is_empty() {
             progress.show(done);
-            let erased = step(&disk, device, range.clone(), lock, group)?;
+            let erased = write_zeros(&disk, device, range.clone(), Instant::now() + STEP_TIME_LIMIT, lock, group)?;
             range.start += erased;
             done += erased;
         }
@@ -126,13 +149,19 @@ pub fn erase_new_disk(
     samples.check()
 }
 
-/// Erases the first of these bytes of a disk, for about [`STEP_TIME_LIMIT`]. Returns how many zeros are durable.
-fn step(disk: &File, device: &Device, bytes: Range<u64>, lock: Option<&Cluster>, group: &str) -> Result<u64> {
+/// Erases the first of these bytes of a disk, at least some, until the `deadline`. Returns how many zeros are durable.
+fn write_zeros(
+    disk: &File,
+    device: &Device,
+    bytes: Range<u64>,
+    deadline: Instant,
+    lock: Option<&Cluster>,
+    group: &str,
+) -> Result<u64> {
     let largest = device.most_zeros().unwrap_or(LARGEST_REQUEST);
-    let began = Instant::now();
     let mut next = bytes.start;
     let mut size = SMALLEST_REQUEST;
-    while next == bytes.start || (next < bytes.end && began.elapsed() < STEP_TIME_LIMIT) {
+    while next == bytes.start || (next < bytes.end && Instant::now() < deadline) {
         still_locked(lock, group)?;
         let asked = Instant::now();
         let length = size.min(bytes.end - next);
