@@ -35,8 +35,10 @@ const XEN_PROCESSORS: &str = "2";
 /// The processor of a host. QEMU's emulation of the AVX state does not work with Xen, which switches this state lazily:
 /// vector registers of guests get into programs of dom0, which then crash at random. Without XSAVE nobody uses them.
 /// PKU, SMAP and SMEP crash or slow down a PV dom0 under emulation. The remaining features include SVM with nested
-/// paging, which PVH guests need. With ERMS, Linux would copy memory by an instruction that QEMU repeats for each byte.
-const CPU: &str = "max,-pku,-smap,-smep,-xsave,-avx,-avx2,-erms";
+/// paging, which PVH guests need. With ERMS, FSRM or FSRS, Linux would copy and clear memory by instructions that QEMU
+/// repeats for each byte. QEMU 7.2 has no name for FSRS, so `level-func7` hides its leaf of CPUID. LA57 would add a level to
+/// each walk of the page tables.
+const CPU: &str = "max,-pku,-smap,-smep,-xsave,-avx,-avx2,-erms,-fsrm,level-func7=0,-la57";
 /// QEMU 7.2 has spoiled the flags right after CMPXCHG16B. Linux can do without it, but not in a PV domain: its substitute
 /// relies on CLI, which Xen ignores there.
 const CPU_WITHOUT_XEN: &str = ",-cx16";
