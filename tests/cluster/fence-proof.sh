@@ -1,5 +1,6 @@
 #!/bin/sh
 # A trial shows which machine a fence method resets. One that waits for its trial fences nobody.
+# Slow.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/cluster.sh"
 . "$top/tests/lib/fences.sh"

@@ -1,6 +1,7 @@
 #!/bin/sh
 # vg-tool is killed before each of its writes to the disks: what is left is the group before the
 # change or after it, for vg-tool and for LVM2, and the next change works.
+# Slow.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lvm.sh"
 . "$top/tests/lib/lvm-steps.sh"

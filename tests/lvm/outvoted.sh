@@ -1,5 +1,6 @@
 #!/bin/sh
 # A host that reaches fewer disks than the others cannot lock them out of a group. Dead hosts and disks have no vote.
+# Slow.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lvm.sh"
 . "$top/tests/lib/lvm-steps.sh"

@@ -1,5 +1,6 @@
 #!/bin/sh
 # The commands of regroup.sh and properties.sh in a clustered group: what they refuse, and the cluster's record after a kill.
+# Slow.
 # shellcheck disable=SC2086 # lists of options
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lvm.sh"

@@ -1,5 +1,6 @@
 #!/bin/sh
 # tests/run, in a checkout with a few made-up long tests: their order, their record, their steps and their evidence.
+# Slow.
 # shellcheck disable=SC2016 # the made-up tests' own commands
 . "$(dirname -- "$0")/../lib/base.sh"
 "$top/tests/run" --state >/dev/null || fail 'the real long tests cannot be planned'

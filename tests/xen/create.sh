@@ -1,6 +1,7 @@
 #!/bin/sh
 # `xen-domctl create', `list', `shutdown' and `destroy': a domain has its lock and its volumes while it runs, frees both
 # after any failure, and is never started by a second host.
+# Slow.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/xen-hosts.sh"
 cfg=$tmp/$domain.cfg

@@ -1,6 +1,7 @@
 #!/bin/sh
 # domu-new --image with Debian's qemu-img and GRUB: which images it takes, their bytes, how they boot, and the seed. Loop
 # devices stand in for the volumes. tests/lab/images.sh boots such guests.
+# Slow.
 . "$(dirname -- "$0")/../lib/base.sh"
 private_mounts
 . "$top/tests/lib/imports.sh"

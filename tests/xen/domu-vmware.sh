@@ -1,5 +1,6 @@
 #!/bin/sh
 # domu-new with what comes from VMware: an OVA, an OVF, split disks and snapshots. tests/lab/images-ova.sh boots such a guest.
+# Slow.
 . "$(dirname -- "$0")/../lib/base.sh"
 private_mounts
 . "$top/tests/lib/imports.sh"
