@@ -16,7 +16,7 @@ use nix::sys::statvfs::statvfs;
 /// Says that a disk is nearly full.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shortage {
-    /// How much room is left, for people.
+    /// The free space, as text for a message.
     what: String,
     /// The command that finds the largest users.
     du_command: &'static str,

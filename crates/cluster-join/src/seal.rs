@@ -31,7 +31,7 @@ pub struct Hook {
     program: PathBuf,
     /// The file that is the hook's standard input.
     facts: PathBuf,
-    /// The two ends of the channel for results. An error is a text for people.
+    /// The two ends of the channel for results. An error is a message that the admin reads.
     ends: Sender<Result<(), String>>,
     arrivals: Receiver<Result<(), String>>,
     waker: Arc<Waker>,

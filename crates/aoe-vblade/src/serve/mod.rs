@@ -84,7 +84,7 @@ pub use opening::DiskTaken;
 pub struct Server {
     events: Events,
     links: LinkWatch,
-    /// Tells a SIGHUP that asks for a reload from one that means that the terminal was closed.
+    /// Decides what a SIGHUP means: a request to reload, or that the terminal was closed.
     shell: Shell,
     /// The event loop ends after this turn.
     ending: bool,
