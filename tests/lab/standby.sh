@@ -69,8 +69,6 @@ enrolled() {
     has_twin
     ask cluster-stat | grep "up, twin on $other, lag"
     equal "the twin's devices" "$(on "$other" 'ls /sys/bus/xen-backend/devices; dmsetup ls')" 'No devices found'
-    [ "${LAB_DEBIAN:-13}" != 13 ] || on "$other" 'grep -q vif-bridge /run/xen-domctl/.web.hotplug' ||
-        fail "Debian has changed its vif-bridge: compare it with crates/xen-standby/src/twin/nics.rs"
     lives_on
 }
 

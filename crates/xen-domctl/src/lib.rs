@@ -14,6 +14,7 @@ mod gates;
 mod guest_md;
 mod help;
 mod history;
+pub mod hotplug;
 mod image;
 mod making;
 mod migrate;

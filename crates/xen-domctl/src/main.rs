@@ -9,6 +9,7 @@ use xen_domctl::backup;
 /// to the name it is called by.
 fn main() -> ExitCode {
     let path = std::env::args_os().next().unwrap_or_default();
+    let verb = std::env::args_os().nth(1).unwrap_or_default();
     let run = match Path::new(&path).file_name().and_then(|name| name.to_str()) {
         Some("xend") => nines_cli::parse().map(|args| nines_cli::run("xend", || xen_domctl::xend::main(&args))),
         Some("node-drain") => Ok(nines_cli::run_parsed("node-drain", |args| xen_domctl::drain::main(&args))),
@@ -17,8 +18,9 @@ fn main() -> ExitCode {
         Some(backup::READER) => Ok(nines_cli::run("domu-restore", backup::read_for_nbdkit)),
         Some(backup::EXTRACTOR) => Ok(nines_cli::run("domu-restore", backup::extract_unprivileged)),
         Some(backup::GUARDIAN) => Ok(nines_cli::run(backup::GUARDIAN, backup::guardian)),
+        _ if verb == xen_host::hotplug::VERB => Ok(nines_cli::run("xen-domctl", xen_domctl::hotplug::main)),
         name => {
-            let is_step = std::env::args_os().nth(1).is_some_and(|verb| verb == "new-domain" || verb == "new-machine");
+            let is_step = verb == "new-domain" || verb == "new-machine";
             let program = match name {
                 _ if is_step => "domu-new",
                 Some("xm") => "xm",

@@ -18,6 +18,8 @@ const INTERFACES: &str = "/sys/class/net";
 const VLANS: &str = "/proc/net/vlan/config";
 /// The interface group that tells our bridges from those of the administrator.
 const GROUP: &str = "99999";
+/// The MAC address of the host's end of each guest's NIC. It is the highest one, because a bridge takes the lowest of its ports.
+const GUEST_PORT_ADDRESS: &str = "fe:ff:ff:ff:ff:ff";
 const LONGEST_NAME: usize = 15;
 const IP_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -58,7 +60,7 @@ fn lock() -> anyhow::Result<Guard> {
 /// The ports of a bridge that do not lead to guests.
 fn uplinks(interfaces: &Path, bridge: &str) -> Vec<String> {
     let ports = fs::read_dir(interfaces.join(bridge).join("brif")).into_iter().flatten().flatten();
-    let is_guests = |port: &Path| port.join("tun_flags").exists() || read(port, "address") == "fe:ff:ff:ff:ff:ff";
+    let is_guests = |port: &Path| port.join("tun_flags").exists() || read(port, "address") == GUEST_PORT_ADDRESS;
     ports.filter_map(|port| port.file_name().into_string().ok()).filter(|it| !is_guests(&interfaces.join(it))).collect()
 }
 
@@ -121,6 +123,21 @@ fn port_for(interfaces: &Path, vlans: &str, base: &str, id: &str) -> anyhow::Res
     Ok((nic.clone(), port))
 }
 
+/// Makes the host's end of a new NIC a port of the bridge.
+pub fn add_guest_port(port: &str, bridge: &str, mtu: u32) -> anyhow::Result<()> {
+    let mtu = mtu.to_string();
+    ip(&["set", "dev", port, "address", GUEST_PORT_ADDRESS, "mtu", &mtu, "master", bridge, "up"])
+}
+
+/// Takes a guest's port out of its bridge. The kernel may remove the interface at any moment, which does that too.
+pub fn remove_guest_port(port: &str) -> anyhow::Result<()> {
+    if !path(port).exists() {
+        return Ok(());
+    }
+    let removed = ip(&["set", "dev", port, "down", "nomaster"]);
+    if path(port).exists() { removed } else { Ok(()) }
+}
+
 /// Puts a guest's port into the bridge that it was in.
 pub fn put_back(port: &str, bridge: &str) -> anyhow::Result<()> {
     ensure!(exists(bridge), "there is no Linux bridge {bridge}");
@@ -139,8 +156,8 @@ pub fn carries(bridge: &str) -> Option<u32> {
     uplinks(Path::new(INTERFACES), bridge).iter().filter_map(|nic| mtu(nic)).chain(mtu(bridge)).min()
 }
 
-fn mtu(bridge: &str) -> Option<u32> {
-    read(&path(bridge), "mtu").parse().ok()
+pub(crate) fn mtu(interface: &str) -> Option<u32> {
+    read(&path(interface), "mtu").parse().ok()
 }
 
 /// Prepares for a NIC of this MTU. A bridge takes the least MTU of its ports until its own was changed once, so the NIC

@@ -16,7 +16,8 @@
 //! transport   gets hold of that stream; `handshake` has the messages before and after it
 //! blkfront    checks that a suspended Linux guest can safely resume
 //! standby     how other programs deal with the hot standby of a guest
-//! sharing     speeds up Xen's hotplug script for disks
+//! hotplug     attaches volumes and bridges without Xen's slow scripts
+//! xenstore    reads and writes Xen's tree of keys
 //! program     runs a program with a time limit
 //! scope       keeps a domain's processes out of the login session
 //! vnc         keeps a console without a password from other users
@@ -39,6 +40,7 @@ pub mod disk_limit;
 pub mod domain;
 pub mod file;
 pub mod handshake;
+pub mod hotplug;
 pub mod identity;
 pub mod load;
 pub mod memory;
@@ -52,11 +54,11 @@ pub mod program;
 pub mod pygrub;
 pub mod row;
 pub mod scope;
-pub mod sharing;
 pub mod standby;
 pub mod stream;
 pub mod transport;
 pub mod vnc;
+pub mod xenstore;
 pub mod xl;
 
 /// Exit status of `xen-domctl create --kept` when xl could not build the domain.

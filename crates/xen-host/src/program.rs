@@ -38,8 +38,8 @@ pub struct Program {
     /// Arguments that come before those of each call.
     leading: Vec<OsString>,
     label: &'static str,
-    /// An environment variable that is set to 1 for the program.
-    flag: Option<&'static str>,
+    /// Environment variables that are set for the program.
+    variables: Vec<(&'static str, OsString)>,
 }
 
 impl Program {
@@ -52,26 +52,27 @@ impl Program {
     /// The program `name` from the PATH.
     #[must_use]
     pub fn named(name: &'static str) -> Self {
-        Self { path: name.into(), leading: Vec::new(), label: name, flag: None }
+        Self { path: name.into(), leading: Vec::new(), label: name, variables: Vec::new() }
     }
 
     /// The same program, started by a `runner` that takes `options` and a command, as env(1) does.
     #[must_use]
     pub fn run_by(&self, runner: &Self, options: &[&str]) -> Self {
         let leading = options.iter().map(OsString::from).chain([self.path.clone()]).chain(self.leading.clone());
-        Self { path: runner.path.clone(), leading: leading.collect(), ..*self }
+        Self { path: runner.path.clone(), leading: leading.collect(), ..self.clone() }
     }
 
-    /// The same program, with this variable set to 1.
+    /// The same program, with this variable in its environment.
     #[must_use]
-    pub fn with_flag(self, variable: &'static str) -> Self {
-        Self { flag: Some(variable), ..self }
+    pub fn with_variable(mut self, name: &'static str, value: impl Into<OsString>) -> Self {
+        self.variables.push((name, value.into()));
+        self
     }
 
     #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.path);
-        command.args(&self.leading).args(arguments).envs(self.flag.map(|variable| (variable, "1")));
+        command.args(&self.leading).args(arguments).envs(self.variables.iter().cloned());
         command
     }
 

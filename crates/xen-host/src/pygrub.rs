@@ -29,7 +29,8 @@ const USER: &str = "xen-qemuuser-shared";
 const USER_RANGE: &str = "xen-qemuuser-range-base";
 /// A restricted pygrub loads no file of over 128 MiB, and some ramdisks are larger. Before Xen 4.19 it crashes if this
 /// variable is set (`tools/pygrub/src/pygrub`).
-const LARGER_FILES: &str = "PYGRUB_MAX_FILE_SIZE_MB=1024";
+const LARGER_FILES: &str = "PYGRUB_MAX_FILE_SIZE_MB";
+const LARGEST_FILE_MIB: &str = "1024";
 const MINOR_WITH_LARGER_FILES: u32 = 19;
 const INFO_TIMEOUT: Duration = Duration::from_secs(10);
 const READABLE_BY_ALL: u32 = 0o004;
@@ -60,9 +61,10 @@ pub fn restricted(xl: &Program, domain: &Domain) -> Program {
         return xl.clone();
     }
     // xl would end a restricted pygrub after two minutes, and a disk may stall for longer.
-    let mut variables = vec!["LIBXL_BOOTLOADER_RESTRICT=1", "LIBXL_BOOTLOADER_TIMEOUT=0"];
+    let mut restricted =
+        xl.clone().with_variable("LIBXL_BOOTLOADER_RESTRICT", "1").with_variable("LIBXL_BOOTLOADER_TIMEOUT", "0");
     if loads_large_files(xl) {
-        variables.push(LARGER_FILES);
+        restricted = restricted.with_variable(LARGER_FILES, LARGEST_FILE_MIB);
     } else if !sets_restrict_to(domain, 1) {
         let why = "otherwise this Xen would boot no ramdisk of over 128 MiB; bootloader_restrict=1 accepts that";
         log(format_args!("{}: pygrub reads this guest's disk as root: {why}", domain.name));
@@ -72,7 +74,7 @@ pub fn restricted(xl: &Program, domain: &Domain) -> Program {
         log(format_args!("{}: pygrub reads this guest's disk as root: {error:#}", domain.name));
         return xl.clone();
     }
-    xl.run_by(&Program::named("env"), &variables)
+    restricted
 }
 
 /// Call this when a twin has taken over. Its xl was started before it knew the domain.

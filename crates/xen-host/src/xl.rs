@@ -19,7 +19,7 @@ use crate::memory::allowance;
 use crate::notes::{Guard, RunDir};
 use crate::program::Program;
 use crate::row::{Row, incoming, parse_list};
-use crate::{monitor, pygrub, scope, vnc};
+use crate::{hotplug, monitor, pygrub, scope, vnc};
 
 /// Timeout for a query to xl, which takes seconds on an emulated machine under load.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -78,7 +78,8 @@ pub struct Xl {
 impl Xl {
     #[must_use]
     pub fn from_env() -> Self {
-        Self { program: Program::from_env("XL", "xl") }
+        let prelude = hotplug::prelude_file(&RunDir::from_env());
+        Self { program: Program::from_env("XL", "xl").with_variable(hotplug::PRELUDE_VARIABLE, prelude) }
     }
 
     /// Replaces this process by xl. Returns only if that fails.
@@ -157,6 +158,9 @@ impl Xl {
     #[must_use]
     pub fn for_running(&self, name: &str) -> Self {
         let run = RunDir::from_env();
+        if let Err(error) = hotplug::provide_prelude(&run) {
+            log(format_args!("{name}: Xen's slower scripts attach its devices: {error:#}"));
+        }
         let Ok(Some(domain)) = run.read(name) else { return self.clone() };
         if let Err(error) = vnc::make_link(&run, &domain) {
             log(format_args!("{}: {error}", vnc::link(&run, name).display()));
@@ -168,9 +172,7 @@ impl Xl {
     /// another command could take the domain for ended before xl lists it, and release its lock. xl's monitor process
     /// does not keep the guard, because it closes its stdin (`do_daemonize`).
     pub fn create(&self, domain: &Domain, config: &Path, guard: &Guard, stop: BorrowedFd<'_>) -> anyhow::Result<()> {
-        let no_search = crate::sharing::NoSearch::of(domain);
-        let xl = Self { program: no_search.applied_to(&self.program) };
-        let xl = xl.for_start_of(&domain.name);
+        let xl = self.for_start_of(&domain.name);
         let limit = BUILD_TIMEOUT + allowance(domain.memory());
         let create =
             |config: &Path| xl.program.run_with(guard.as_input()?, &["create", utf8(config)?], limit, Some(stop));

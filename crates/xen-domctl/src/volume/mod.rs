@@ -94,7 +94,7 @@ pub struct VgTool {
 impl VgTool {
     #[must_use]
     pub fn from_env() -> Self {
-        Self { program: Program::from_env("VG_TOOL", "vg-tool").with_flag(replica::FOR_DOMAIN) }
+        Self { program: Program::from_env("VG_TOOL", "vg-tool").with_variable(replica::FOR_DOMAIN, "1") }
     }
 
     /// Finds the domain's disks that are volumes.

@@ -5,21 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
-use std::time::Duration;
 
-use anyhow::{Context, bail};
-use nines_sys::{child, gntdev};
+use anyhow::Context;
+use nines_sys::gntdev;
 
 use super::queues::Queues;
 use super::ring::{Pending, Ring};
+use crate::xenstore;
 
 /// Where the kernel lists the devices that it serves to guests.
 pub const BACK_ENDS: &str = "/sys/bus/xen-backend/devices";
-/// How long xenstored may take to answer.
-const XENSTORE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Longest listing, in bytes. xenstored allows a guest 1,000 keys of 2 KiB, and each byte may be escaped.
-const MAX_LISTING: usize = 8 << 20;
 /// Maximum number of queues of one disk. A guest has at most one queue for each of its CPUs.
 pub const MAX_QUEUES: u32 = 512;
 /// The largest order of a ring: it has at most `2^MAX_ORDER` pages (`XENBUS_MAX_RING_GRANT_ORDER`).
@@ -54,7 +49,7 @@ impl Frontend {
         if devices.is_empty() {
             return Ok(Vec::new());
         }
-        let listing = xenstore("ls", &["-f".into(), format!("/local/domain/{id}/device/vbd")])?;
+        let listing = xenstore::list(&format!("/local/domain/{id}/device/vbd"))?;
         Ok(devices.into_iter().filter_map(|device| Self::parse(&listing, device)).collect())
     }
 
@@ -62,10 +57,8 @@ impl Frontend {
     #[must_use]
     pub fn parse(listing: &str, device: u32) -> Option<Self> {
         let folder = format!("/device/vbd/{device}/");
-        let pairs = listing.lines().filter_map(|line| {
-            let (path, value) = line.split_once(" = \"")?;
+        let pairs = xenstore::entries(listing).filter_map(|(path, value)| {
             let (_, key) = path.split_once(&folder)?;
-            let value = value.strip_suffix('"')?;
             Some((key, value))
         });
         let keys: BTreeMap<&str, &str> = pairs.collect();
@@ -131,17 +124,5 @@ impl Frontend {
     /// The folder of the disk's back end in sysfs.
     pub fn back_end(&self, id: u32) -> PathBuf {
         format!("{BACK_ENDS}/vbd-{id}-{}", self.device).into()
-    }
-}
-
-/// Runs `xenstore-VERB`, and returns its output.
-pub fn xenstore(verb: &str, arguments: &[String]) -> anyhow::Result<String> {
-    let program = format!("xenstore-{verb}");
-    let mut command = Command::new(&program);
-    command.args(arguments).stderr(Stdio::inherit());
-    match child::output(&mut command, MAX_LISTING, XENSTORE_TIMEOUT).context(program.clone())? {
-        Some((status, output)) if status.success() => Ok(String::from_utf8_lossy(&output).into_owned()),
-        Some((status, _)) => bail!("{program}: {status}"),
-        None => bail!("{program}: not done after {} s", XENSTORE_TIMEOUT.as_secs()),
     }
 }

@@ -6,8 +6,9 @@ use std::fs;
 
 use anyhow::{Context, bail};
 
-use super::frontend::{MAX_QUEUES, xenstore};
+use super::frontend::MAX_QUEUES;
 use crate::notes::RunDir;
+use crate::xenstore::Writes;
 
 /// The kernel parameter that limits the number of queues of this host's back ends.
 const KERNEL_LIMIT: &str = "/sys/module/xen_blkback/parameters/max_queues";
@@ -27,8 +28,10 @@ pub fn offer(id: u32, queues: &Queues) -> anyhow::Result<()> {
     if limit < most {
         fs::write(KERNEL_LIMIT, most.to_string()).context(KERNEL_LIMIT)?;
     }
-    let pairs = queues.iter().flat_map(|(device, count)| {
-        [format!("/local/domain/0/backend/vbd/{id}/{device}/multi-queue-max-queues"), count.to_string()]
-    });
-    xenstore("write", &pairs.collect::<Vec<_>>()).map(drop)
+    let mut writes = Writes::default();
+    for (device, count) in queues {
+        let back_end = format!("/local/domain/0/backend/vbd/{id}/{device}");
+        writes.set(&back_end, "multi-queue-max-queues", &count.to_string());
+    }
+    writes.commit()
 }

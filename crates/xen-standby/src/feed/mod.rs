@@ -215,7 +215,7 @@ impl Feed {
         let rings = Rings::of(&guest.row()?, &plan.frontends)?;
         Program::named("modprobe").run(&["nbd"], VG_TOOL_TIMEOUT, None)?;
         let paths = standby::disks(&domain)?.into_iter().map(xl::utf8).collect::<anyhow::Result<Vec<_>>>()?;
-        let vg_tool = Program::from_env("VG_TOOL", "vg-tool").with_flag(replica::gate::FOR_STANDBY);
+        let vg_tool = Program::from_env("VG_TOOL", "vg-tool").with_variable(replica::gate::FOR_STANDBY, "1");
         vg_tool.run(&[&["lvchange", "--gate"], &paths[..]].concat(), VG_TOOL_TIMEOUT, None)?;
         let epoch = Duration::from_millis(plan.epoch.into());
         let disks = Disks::make(run, name, &guest.volumes, &plan.frontends[0].back_end(guest.id), epoch)?;

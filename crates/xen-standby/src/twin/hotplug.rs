@@ -1,56 +1,58 @@
 //! Lets xl give a twin its disks before their volumes are active, and connects them later.
 //!
-//! A disk's back end waits until Xen's hotplug script `block` has named its device in xenstore. For a twin that script is
-//! skipped. A script of our own would stay in the domain's configuration, so bash's `BASH_ENV` does it: that names a file
-//! which runs before each script, and is ignored once it is gone.
+//! A disk's back end waits until Xen's hotplug script `block` has named its device in xenstore. A twin has a prelude of its
+//! own that skips this script: see [`xen_host::hotplug`].
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Context;
-use nix::sys::stat::{major, minor};
-use xen_host::blkfront::frontend::xenstore;
 use xen_host::blkfront::queues::Queues;
-use xen_host::domain::Domain;
+use xen_host::hotplug::{PRELUDE, PRELUDE_VARIABLE, connect_disk};
 use xen_host::notes::{RunDir, remove};
+use xen_host::xenstore::{self, Writes};
 
-/// Runs before each hotplug script. It skips `block`, and drops the debug log of the NICs' script: that starts a
-/// process for each line, while the guest waits.
-const PRELUDE: &str = r#"case $0 in */block) exit 0 ;; esac
+/// Comes before the usual prelude. It skips `block`. If a NIC needs its script, this drops that script's debug log, which
+/// starts a process for each line while the guest waits.
+const TWIN_PRELUDE: &str = r#"case $0 in */block) exit 0 ;; esac
 logger() { [ "${2-}" = daemon.debug ] || command logger "$@"; }
 "#;
 
 /// The postponed work of the `block` script for one twin.
 #[derive(Debug)]
 pub struct Hotplug {
-    /// The file that `BASH_ENV` names.
     prelude: PathBuf,
-    /// Each back end's folder in xenstore, and the path of its volume.
-    disks: Vec<(String, String)>,
+    disks: Vec<WaitingDisk>,
+}
+
+#[derive(Debug)]
+struct WaitingDisk {
+    /// Its folder in xenstore.
+    back_end: String,
+    volume: PathBuf,
 }
 
 impl Hotplug {
     /// Writes the file that makes bash skip the script.
-    pub fn defer(run: &RunDir, domain: &Domain) -> anyhow::Result<Self> {
-        let prelude = xen_host::standby::hotplug_file(run, &domain.name);
-        let commands = [PRELUDE, super::nics::shortcut(&domain.vifs())].concat();
-        fs::write(&prelude, commands).with_context(|| prelude.display().to_string())?;
+    pub fn defer(run: &RunDir, name: &str) -> anyhow::Result<Self> {
+        let prelude = xen_host::standby::hotplug_file(run, name);
+        fs::write(&prelude, [TWIN_PRELUDE, PRELUDE].concat()).with_context(|| prelude.display().to_string())?;
         Ok(Self { prelude, disks: Vec::new() })
     }
 
     /// Makes the hotplug scripts of this xl use that file.
     pub fn apply_to(&self, xl: &mut Command) {
-        xl.env("BASH_ENV", &self.prelude);
+        xl.env(PRELUDE_VARIABLE, &self.prelude);
     }
 
     /// Reads what xl has made for the domain with this `id`.
     pub fn find_disks(&mut self, id: u32, disks: &Queues) -> anyhow::Result<()> {
-        let folders = disks.keys().map(|device| format!("/local/domain/0/backend/vbd/{id}/{device}"));
-        let keys: Vec<_> = folders.clone().map(|folder| folder + "/params").collect();
-        let paths = xenstore("read", &keys)?;
-        self.disks = folders.zip(paths.lines().map(String::from)).collect();
+        let back_ends = disks.keys().map(|device| format!("/local/domain/0/backend/vbd/{id}/{device}"));
+        let keys: Vec<_> = back_ends.clone().map(|back_end| back_end + "/params").collect();
+        let volumes = xenstore::run("read", &keys)?;
+        let pairs = back_ends.zip(volumes.lines());
+        self.disks = pairs.map(|(back_end, volume)| WaitingDisk { back_end, volume: volume.into() }).collect();
         Ok(())
     }
 
@@ -61,13 +63,10 @@ impl Hotplug {
     /// Does the script's work. After a reboot of the guest the script runs as usual.
     pub fn connect(&self) -> anyhow::Result<()> {
         remove(&self.prelude)?;
-        let mut words = Vec::new();
-        for (folder, path) in &self.disks {
-            let device = fs::metadata(path).with_context(|| path.clone())?.rdev();
-            let number = format!("{:x}:{:x}", major(device), minor(device));
-            let keys = [("physical-device", &*number), ("physical-device-path", path), ("hotplug-status", "connected")];
-            words.extend(keys.into_iter().flat_map(|(key, value)| [format!("{folder}/{key}"), value.into()]));
+        let mut writes = Writes::default();
+        for disk in &self.disks {
+            connect_disk(&mut writes, &disk.back_end, &disk.volume)?;
         }
-        xenstore("write", &words).map(drop)
+        writes.commit()
     }
 }

@@ -167,7 +167,7 @@ impl<'a> Twin<'a> {
 
         let share = Share::of_twin(start.memory)?;
         let reservation = Some(Reservation::make(run, name, start.memory)?);
-        let hotplug = Hotplug::defer(run, &domain)?;
+        let hotplug = Hotplug::defer(run, name)?;
         let listener = standby::listen(run, name)?;
         let xl = xl::Receiver::start(name, &hotplug)?;
         run.mark(name, Mark::Twin, &start.config)?;

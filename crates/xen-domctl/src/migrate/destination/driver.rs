@@ -19,7 +19,6 @@ use xen_host::handshake;
 use xen_host::notes::{Guard, RunDir};
 use xen_host::pause::reconnect;
 use xen_host::program::Process;
-use xen_host::sharing::NoSearch;
 use xen_host::stream::Header;
 use xen_host::vnc;
 use xen_wire::{Inlet, Outlet};
@@ -108,7 +107,6 @@ impl Admitted<'_> {
             exit_trigger: None,
             _ending: ending,
             reservation: None,
-            no_search: NoSearch::default(),
             guard: self.guard,
         }
         .drive(machine)
@@ -135,7 +133,6 @@ struct DestinationDriver {
     _ending: PipeWriter,
     /// Keeps other domains from taking the memory that this one needs.
     reservation: Option<Reservation>,
-    no_search: NoSearch,
     guard: Guard,
 }
 
@@ -332,10 +329,8 @@ impl DestinationDriver {
     }
 
     fn start_xl(&mut self) -> anyhow::Result<()> {
-        let Moving { xl, run, name, .. } = &*self.driver.domain;
-        let note = run.read(name).ok().flatten();
-        self.no_search = note.as_ref().map(NoSearch::of).unwrap_or_default();
-        let mut command = self.no_search.applied_to(&xl.for_running(name).program).command(&["migrate-receive"]);
+        let Moving { xl, name, .. } = &*self.driver.domain;
+        let mut command = xl.for_running(name).program.command(&["migrate-receive"]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut running = Process::start(command, "xl")?;
         let input = running.group.leader.stdin.take().map(OwnedFd::from);
