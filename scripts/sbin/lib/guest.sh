@@ -82,6 +82,7 @@ add_modules() {
 }
 
 # The menu for the host's GRUB. Debian's kernel packages keep these links up to date, so the guest needs no GRUB itself.
+# A wait for a key would lengthen each failover. If the newest kernel cannot be loaded, GRUB takes the one before.
 set_menu() {
     # GRUB quotes as the shell does.
     set -f
@@ -89,7 +90,7 @@ set_menu() {
     quote $extra
     set +f
     {
-        printf 'set timeout=1\nset fallback=1\n'
+        printf 'set timeout=0\nset fallback=1\n'
         for age in '' .old; do
             printf 'menuentry vmlinuz%s {\n    linux /vmlinuz%s %s\n    initrd /initrd.img%s\n}\n' \
                 "$age" "$age" "root=UUID=$uuid ro console=hvc0 net.ifnames=0 fsck.repair=yes$quoted" "$age"
