@@ -291,7 +291,8 @@ mod tests {
         let mut next = mirror(&[false, true]).accepting(0, 9, "burnt");
         assert_eq!((current(&next), next.legs[1].rebuild, next.log_is_old), (vec![true, false], true, true));
         next.legs[1].mark(false, 10, "its disk failed");
-        assert_eq!((next.legs[1].rebuild, next.legs[1].copy.why.as_str()), (true, "--accept-stale: burnt"));
+        assert_eq!(next.legs[1].copy.why.to_string(), "--accept-stale: burnt");
+        assert!(next.legs[1].rebuild);
         next.legs[1].mark(true, 11, "");
         assert!(!next.legs[1].rebuild);
     }

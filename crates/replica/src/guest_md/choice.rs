@@ -4,7 +4,7 @@
 //! sync and the superblocks agree. The others are left out, and are resynced later.
 
 use md_format::superblock::Superblock;
-use nines_proto::records::copies::{self, Copy, Record};
+use nines_proto::records::copies::{self, Copy, CopyReason, Record};
 
 use super::{Refusal, Start, State, Volume, member};
 
@@ -30,11 +30,11 @@ pub(super) fn choose_in(
     let recorded = record.iter().flat_map(|record| &record.copies).filter(|copy| copy.array == name).collect();
     let array = Array { volumes, recorded };
     let (mut current, reason) = match array.current() {
-        Ok(current) => (current, String::new()),
+        Ok(current) => (current, CopyReason::None),
         Err(refusal) => {
             let Some(admin_reason) = stale else { return Err(refusal) };
             let Some(newest) = array.newest() else { return Err(refusal) };
-            (vec![newest], format!("{}{admin_reason}", copies::STARTED_FROM_STALE))
+            (vec![newest], CopyReason::StartedFromStale { explanation: admin_reason.to_owned() })
         }
     };
 
@@ -71,22 +71,22 @@ pub(super) fn choose_in(
         };
         let is_left_out = copy.state.is_stale();
         // If an admin has chosen the copy to start from, keep the other copies' data until an admin discards it.
-        let differs = is_left_out && reason.is_empty() && array.differs_unknown_to_md(volume, source);
+        let differs = is_left_out && reason.is_none() && array.differs_unknown_to_md(volume, source);
         copy.overwrite = is_left_out && (copy.overwrite || differs);
 
         let why = match &volume.state {
             _ if copy.is_in_sync() => reason.clone(),
-            _ if !is_left_out => copies::MAY_BE_RESYNCING.to_owned(),
-            State::Missing(why) => why.clone(),
-            State::Single => "it has no md superblock".to_owned(),
-            State::Member(_) if differs => copies::WRITTEN_APART.to_owned(),
-            State::Member(_) => "it has missed writes".to_owned(),
+            _ if !is_left_out => CopyReason::MayBeResyncing,
+            State::Missing(why) => CopyReason::from(why.as_str()),
+            State::Single => CopyReason::from("it has no md superblock"),
+            State::Member(_) if differs => CopyReason::WrittenApart,
+            State::Member(_) => CopyReason::from("it has missed writes"),
         };
         if is_left_out {
-            start.without.push((volume.id.clone(), why.clone()));
+            start.without.push((volume.id.clone(), why.to_string()));
         }
         let has_changed = old.is_none_or(|old| old.is_in_sync() != copy.is_in_sync() || old.state.is_settling());
-        if has_changed || !reason.is_empty() {
+        if has_changed || !reason.is_none() {
             copy.since = now;
             copy.why = why;
         }

@@ -55,7 +55,7 @@ fn an_old_copy_is_not_started_unless_a_person_says_so() {
     let refused = chosen(choose(Some(&record), &alone, None, 10)).unwrap_err();
     assert_eq!(refused, "the newest copy of its data is on vg/m0, which cannot be used here now: its disk is silent");
     let start = choose(Some(&record), &alone, Some("node1 burnt"), 10).unwrap();
-    assert_eq!(start.copies[1].why, "started from an old copy: node1 burnt");
+    assert_eq!(start.copies[1].why.to_string(), "started from an old copy: node1 burnt");
     assert_eq!(chosen(Ok(start)).unwrap(), ["m1"]);
 }
 
@@ -215,7 +215,8 @@ fn a_blank_or_new_or_absent_half_leaves_a_degraded_mirror() {
     let blank = volume("m1", State::Single);
     for half in [Volume { id: "new".into(), ..blank.clone() }, blank] {
         let start = choose(Some(&record), &[m0.clone(), half.clone()], None, 10).unwrap();
-        assert_eq!((&start.copies[1].id, start.copies[1].why.as_str()), (&half.id, "it has no md superblock"));
+        assert_eq!(start.copies[1].id, half.id);
+        assert_eq!(start.copies[1].why.to_string(), "it has no md superblock");
         assert_eq!(chosen(Ok(start)).unwrap(), ["m0"]);
     }
     assert_eq!(choose(Some(&record), &[m0], None, 10).unwrap().absent["vg/m0"], 1);

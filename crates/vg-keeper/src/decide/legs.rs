@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use nines_proto::records::copies::{Copy, KERNEL_RESYNCS, REPLACED, Resync, SLOW, State, Wording};
+use nines_proto::records::copies::{Copy, CopyReason, REPLACED, Resync, SLOW, State, Wording};
 use nines_proto::records::mirrors::{Leg, Mirror};
 use replica::host_raid::Health;
 
@@ -284,7 +284,7 @@ impl LegFacts<'_> {
     }
 
     /// The volume's record, with the leg `index` in a new state.
-    fn changed(&self, index: usize, state: State, why: &str) -> Mirror {
+    fn changed(&self, index: usize, state: State, why: impl Into<CopyReason>) -> Mirror {
         let mut next = self.mirror.clone();
         let leg = &mut next.legs[index];
         leg.copy.mark(state, self.now, why);
@@ -317,18 +317,18 @@ impl LegFacts<'_> {
             let has_source = || current().any(|(_, other)| self.health(&other.copy.id) == Some(Health::Whole));
             let is_behind = matches!(self.health(&leg.copy.id), Some(Health::Resyncing(_))) && has_source();
             let (state, why) = if let Some(why) = self.loss(leg) {
-                (State::Stale, why)
+                (State::Stale, CopyReason::from(why))
             } else if is_behind {
-                (State::Stale, KERNEL_RESYNCS)
+                (State::Stale, CopyReason::KernelResyncs)
             } else {
                 let pause = self.gates.get(&leg.copy.id)?.slow?;
-                (State::Slow { until: self.now.saturating_add(pause) }, SLOW)
+                (State::Slow { until: self.now.saturating_add(pause) }, CopyReason::from(SLOW))
             };
             let has_working_partner = current().any(|(other, partner)| other != index && self.works(partner));
             if !has_working_partner {
                 return None;
             }
-            let message = format!("goes on without {}: {}", leg.copy.volume, Wording::People.reason(why));
+            let message = format!("goes on without {}: {}", leg.copy.volume, why.describe(Wording::People));
             Some(Step::Record(self.changed(index, state, why), message))
         })
     }

@@ -56,6 +56,6 @@ fn warn_if_stale(session: &Session, row: &Row<'_>) {
     };
     let volume = &copy.volume;
     let since = utc(copy.since);
-    let state = copy.progress().unwrap_or_else(|| copy.why.clone());
+    let state = copy.progress().unwrap_or_else(|| copy.why.to_string());
     session.say.warning(format_args!("{volume} is a stale {role} since {since}: {state}."));
 }

@@ -37,7 +37,7 @@ pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
                     (Wording::Scripts, copy.state.word())
                 };
                 let progress = copy.progress_for(wording).map(|progress| format!("; {progress}")).unwrap_or_default();
-                let why = format!("{}{progress}", clean(&wording.reason(&copy.why)));
+                let why = format!("{}{progress}", clean(&copy.why.describe(wording)));
                 writeln!(out, "{name:<32} {:<32} {state:<7} {:<23} {why}", copy.volume, utc(copy.since))?;
             }
         }

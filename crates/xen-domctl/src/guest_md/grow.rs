@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use md_format::Superblock;
 use nines_cli::{No, log, now};
-use nines_proto::records::copies::Copy;
+use nines_proto::records::copies::{Copy, CopyReason};
 use nines_sys::dm::Control;
 use replica::KeeperLock;
 
@@ -21,9 +21,6 @@ use crate::definition::copies;
 use crate::gates::all_gates;
 use crate::volume::open_to_read;
 
-/// The reason in the record of a half that is out of its mirror for this command. It is stored, and is the only mark of
-/// such a half, so it must not be reworded.
-const GROWING: &str = "it is being extended";
 /// How long a stale half may show no resync. An idle guest notices its loss only at its next write.
 const RESYNC_START_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long a resync may stay at the same percentage.
@@ -73,7 +70,7 @@ pub fn grow_half(
     // vg-keeper never takes a half that needs a full resync for in sync, although the guest still writes to it.
     cluster.change_copies(name, |record| {
         if record.copy(&partner.id).is_some_and(|partner| partner.is_in_sync()) {
-            *record = record.with_full_resync_due(&half.id, now(), GROWING);
+            *record = record.with_full_resync_due(&half.id, now(), CopyReason::Growing);
         }
     })?;
     cluster.catch_up()?;
@@ -100,7 +97,7 @@ pub fn grow_half(
 const NO_POLICY: &str = "the guest does not take a copy back into its mirror by itself: see fivenines-paper(7)";
 
 fn is_growing(half: &Copy) -> bool {
-    half.why == GROWING
+    half.why == CopyReason::Growing
 }
 
 fn copy(cluster: &mut Cluster, name: &str, volume: &str) -> anyhow::Result<Copy> {

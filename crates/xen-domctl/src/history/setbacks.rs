@@ -41,7 +41,7 @@ fn of_copy(domain: &str, copy: &Copy) -> Option<Event> {
     if !copy.state.is_stale() || copy.state.is_incomplete() {
         return None;
     }
-    let why = if copy.why.is_empty() { String::new() } else { format!(": {}", copy.why) };
+    let why = if copy.why.is_none() { String::new() } else { format!(": {}", copy.why) };
     Some(event(copy.since, domain, &copy.home, format!("has lost its copy {}{why}", copy.volume)))
 }
 

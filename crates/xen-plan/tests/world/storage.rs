@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nines_proto::ctl::MemberState;
-use nines_proto::records::copies::{Copy, Record, Resync, Single, State};
+use nines_proto::records::copies::{Copy, CopyReason, Record, Resync, Single, State};
 use nines_proto::records::groups::{Group, Space};
 use nines_proto::records::keys;
 use nines_proto::records::reach::{Disks, Reach};
@@ -102,7 +102,7 @@ impl World {
                     copy.state = State::InSync;
                     copy.fill = None;
                     copy.since = now;
-                    copy.why = String::new();
+                    copy.why = CopyReason::None;
                 }
             }
             let mut record = Record { copies: copies.clone(), ..Record::default() };

@@ -30,7 +30,7 @@ pub fn of_copies(survey: &Survey) -> Vec<Finding> {
             let absent_host = if is_away { Some(copy.home.as_str()) } else { None };
             let finding = of_stale(survey, owner, copy, rebuild).due_to(absent_host);
             let rebuild = rebuild.map(|rebuild| discriminant(&rebuild.outlook));
-            let series = Series::StaleCopy { home: copy.home.clone(), why: copy.why.clone(), rebuild };
+            let series = Series::StaleCopy { home: copy.home.clone(), why: copy.why.to_string(), rebuild };
             findings.push(finding.in_series(series, format!("{owner} ({})", copy.volume)));
         }
         for copy in copies.iter().filter(|copy| copy.state == State::Blank) {
@@ -73,7 +73,7 @@ fn of_stale(survey: &Survey, owner: &str, copy: &Copy, rebuild: Option<&Rebuild>
             Wording::Scripts => "an old copy",
             Wording::People => "a stale copy",
         };
-        let why = if copy.why.is_empty() { String::new() } else { format!(": {}", wording.reason(&copy.why)) };
+        let why = if copy.why.is_none() { String::new() } else { format!(": {}", copy.why.describe(wording)) };
         format!("{owner} has {stale_copy}, {}, for {}{why}{next}", copy.volume, age(survey.now, copy.since))
     };
     let note = Note { command, ..Note::new(NoteKind::Domain, what(Wording::Scripts)) };

@@ -175,7 +175,7 @@ fn domain(page: &mut Markup, survey: &Survey, name: &str) {
                 format!(
                     " stale for {}: {}",
                     age(survey.now, copy.since),
-                    copy.progress_for(Wording::People).unwrap_or_else(|| Wording::People.reason(&copy.why))
+                    copy.progress_for(Wording::People).unwrap_or_else(|| copy.why.describe(Wording::People))
                 ),
             ),
         };

@@ -4,6 +4,7 @@
 //! A copy is a **half** if the guest mirrors it with its own md, and a **leg** if the host mirrors it. Legs are stored
 //! in [`super::mirrors`], with the same type [`Copy`](struct@Copy).
 
+mod reason;
 mod replaced;
 mod resync;
 mod state;
@@ -11,6 +12,7 @@ mod wording;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use reason::CopyReason;
 pub use resync::Resync;
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
@@ -19,7 +21,7 @@ use crate::ctl::{Client, ClientError, KeyEntry};
 use crate::records::keys;
 use crate::records::mirrors::Stored;
 pub use state::{DROPPED, REBUILDING, REPLACED, SLOW, State, UNWRITABLE};
-pub use wording::{KERNEL_RESYNCS, LET_GO_EARLY, MAY_BE_RESYNCING, STARTED_FROM_STALE, WRITTEN_APART, Wording};
+pub use wording::Wording;
 
 /// The record of a domain's mirror copies and their states. Only the holder of the domain's lock changes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,8 +96,8 @@ pub struct Copy {
     pub size: u64,
     /// When the copy last became stale or in sync, or got new extents, in seconds since 1970.
     pub since: u64,
-    /// The reason for the copy's state, in the words for scripts. See [`Wording::reason`].
-    pub why: String,
+    /// The reason for the copy's state.
+    pub why: CopyReason,
     /// Fields that only later versions know. They are written back unchanged.
     pub other: Map<String, serde_json::Value>,
 }
@@ -112,7 +114,7 @@ impl Copy {
     }
 
     /// Gives the copy this state, if it thereby becomes stale or in sync. Otherwise the first reason stays.
-    pub fn mark(&mut self, state: State, now: u64, why: &str) {
+    pub fn mark(&mut self, state: State, now: u64, why: impl Into<CopyReason>) {
         if self.is_in_sync() != state.is_in_sync() {
             self.state = state;
             self.since = now;
@@ -206,13 +208,13 @@ impl Record {
     /// [`Last`] if no other copy of the array is in sync.
     pub fn without(&self, id: &str, state: State, now: u64, why: &str) -> Result<Self, Last> {
         let has_partner = self.copy(id).is_none_or(|copy| self.partners(copy).next().is_some());
-        if has_partner { Ok(self.with(id, state, now, why)) } else { Err(Last) }
+        if has_partner { Ok(self.with(id, state, now, &CopyReason::from(why))) } else { Err(Last) }
     }
 
     /// Returns the record with the copy `id` marked as in sync, because its resync has finished.
     #[must_use]
     pub fn with_in_sync(&self, id: &str, now: u64) -> Self {
-        self.with(id, State::InSync, now, "")
+        self.with(id, State::InSync, now, &CopyReason::None)
     }
 
     /// Returns the record for a write to the copy `id` alone: that copy becomes the only in-sync copy of its array.
@@ -225,22 +227,23 @@ impl Record {
 
     /// Returns the record with the copy `id` marked as stale and in need of a full resync.
     #[must_use]
-    pub fn with_full_resync_due(&self, id: &str, now: u64, why: &str) -> Self {
-        let mut record = self.with(id, State::Stale, now, why);
+    pub fn with_full_resync_due(&self, id: &str, now: u64, why: impl Into<CopyReason>) -> Self {
+        let why: CopyReason = why.into();
+        let mut record = self.with(id, State::Stale, now, &why);
         for copy in record.copies.iter_mut().filter(|copy| copy.id == id) {
             if !copy.state.is_incomplete() {
                 copy.state = State::Stale;
             }
             copy.overwrite = true;
-            copy.why = why.into();
+            copy.why.clone_from(&why);
         }
         record
     }
 
-    fn with(&self, id: &str, state: State, now: u64, why: &str) -> Self {
+    fn with(&self, id: &str, state: State, now: u64, why: &CopyReason) -> Self {
         let mut record = self.clone();
         for copy in record.copies.iter_mut().filter(|copy| copy.id == id) {
-            copy.mark(state, now, why);
+            copy.mark(state, now, why.clone());
         }
         record
     }
@@ -357,8 +360,8 @@ mod tests {
         let record = Record { copies: vec![copy("a", "1"), copy("b", "1"), copy("c", "2")], ..Record::default() };
         let alone = record.without("a", State::Stale, 9, "silent").unwrap();
         assert_eq!(
-            (alone.copies[0].is_in_sync(), alone.copies[0].since, alone.copies[0].why.as_str()),
-            (false, 9, "silent")
+            (alone.copies[0].is_in_sync(), alone.copies[0].since, alone.copies[0].why.to_string()),
+            (false, 9, "silent".to_owned())
         );
         assert_eq!(alone.without("b", State::Stale, 9, ""), Err(Last));
         assert_eq!(record.without("c", State::Stale, 9, ""), Err(Last));

@@ -211,7 +211,7 @@ impl From<Stored> for Copy {
             exports: stored.exports,
             size: stored.size,
             since: stored.since,
-            why: stored.why,
+            why: stored.why.into(),
             other: stored.other,
         }
     }
@@ -245,7 +245,7 @@ impl From<Copy> for Stored {
             exports: copy.exports,
             size: copy.size,
             since: copy.since,
-            why: copy.why,
+            why: copy.why.into(),
             other: copy.other,
         }
     }

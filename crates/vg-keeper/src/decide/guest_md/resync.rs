@@ -4,7 +4,7 @@
 //! copy keeps that progress in `fill`, and the highest progress so far in `furthest`.
 
 use md_format::Superblock;
-use nines_proto::records::copies::{Copy, DROPPED, LET_GO_EARLY, Resync, State};
+use nines_proto::records::copies::{Copy, CopyReason, DROPPED, Resync, State};
 
 use super::{CopyFacts, Domain, is_open, is_whole, superblock};
 
@@ -66,8 +66,12 @@ pub fn follow(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> Copy {
     };
     let was_failed = gates.get(&copy.id).is_some_and(|seen| !seen.gate.holds);
     if copy.state.is_settling() && (is_dropped || was_failed) {
-        let (state, why) = if is_dropped { (State::Dropped, DROPPED) } else { (State::Stale, LET_GO_EARLY) };
-        return Copy { state, why: why.into(), ..copy.clone() };
+        let (state, why) = if is_dropped {
+            (State::Dropped, CopyReason::from(DROPPED))
+        } else {
+            (State::Stale, CopyReason::LetGoEarly)
+        };
+        return Copy { state, why, ..copy.clone() };
     }
     if !copy.state.is_stale() || !is_open(gates, copy) || vacated.contains(&copy.home) {
         let state = match gates.get(&copy.id) {

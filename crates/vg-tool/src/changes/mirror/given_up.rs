@@ -137,7 +137,7 @@ fn release(session: &Session, group: &str, image: Id) -> Result<()> {
         record.change(|leg| {
             if leg.copy.id == vg.id_of(image) && leg.given_up.is_some() {
                 leg.given_up = None;
-                leg.copy.why += "; there was no room to keep its newer writes";
+                leg.copy.why = format!("{}; there was no room to keep its newer writes", leg.copy.why).into();
             }
         })
     })
