@@ -184,7 +184,7 @@ impl Serving {
         if let Some(message) = hang(&situation) {
             return Ok(Some(message));
         }
-        Ok(situation.unreadable.into_iter().next())
+        Ok(situation.unreadable.first().map(ToString::to_string))
     }
 
     /// Starts the work that needs no decision of the keeper: the heartbeat, overdue fencings, and `xen-domctl tend`.

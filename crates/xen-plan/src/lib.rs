@@ -44,6 +44,6 @@ pub use keeper::{Cause, Change, Decision, Found, Here, Keeper, Outcome, Signs, S
 pub use place::{Board, Hindrance};
 pub use readiness::Fencing;
 pub use rebuild::{Outlook, Rebuild};
-pub use situation::{Holder, Node, Situation};
+pub use situation::{Holder, Node, Situation, UnreadableKey};
 pub use spread::Transfer;
 pub use standing::{Off, Standing, Wait};

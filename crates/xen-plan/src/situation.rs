@@ -2,6 +2,7 @@
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use nines_proto::ctl::{KeyEntry, LockState, Member, MemberState, Role, Status};
 use nines_proto::records::Keyed;
@@ -113,8 +114,21 @@ pub struct Situation {
     pub plan: Keyed<Plan>,
     /// Keys of nodes that are not in cluster.conf any more, and of domains that are not enrolled, with their revisions.
     pub strays: Vec<(String, u64)>,
-    /// Keys that cannot be read, and why.
-    pub unreadable: Vec<String>,
+    pub unreadable: Vec<UnreadableKey>,
+}
+
+/// A key whose value cannot be read. A later version may have written it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnreadableKey {
+    pub key: String,
+    /// The parser's message.
+    pub error: String,
+}
+
+impl fmt::Display for UnreadableKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: cannot be read: {}", self.key, self.error)
+    }
 }
 
 /// Parses the entry's value into `map`. Unlike [`Situation::parse`], this silently skips a value that cannot be read.
@@ -284,15 +298,15 @@ impl Situation {
         match serde_json::from_str(&entry.value) {
             Ok(value) => Some(value),
             Err(error) => {
-                self.unreadable.push(format!("{}: cannot be read: {error}", entry.key));
+                self.unreadable.push(UnreadableKey { key: entry.key.clone(), error: error.to_string() });
                 None
             }
         }
     }
 
-    /// Whether the key is there and cannot be read. A later version may have written it.
+    /// Whether the key is there and cannot be read.
     pub(crate) fn is_unreadable(&self, key: &str) -> bool {
-        self.unreadable.iter().any(|why| why.split(':').next() == Some(key))
+        self.unreadable.iter().any(|unreadable| unreadable.key == key)
     }
 
     /// Whether `node` has joined the cluster and answers.
