@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
+use nines_proto::records::Reason;
 
 use crate::cmd::create::Losses;
 use crate::cmd::maintenance::Order;
@@ -365,8 +366,9 @@ pub(crate) enum Command {
         /// The domain's new state: stopped or given-up
         #[arg(long)]
         state: Option<String>,
+        /// The reason, as the domain's enrolment and the history store it
         #[arg(long, default_value = "")]
-        why: String,
+        why: Reason,
     },
     /// For xen-keeper: clean up after a killed command, or handle a domain that has lost its xl monitor process
     #[command(hide = true)]

@@ -208,7 +208,7 @@ fn run(context: &Context, command: Command, is_here: bool) -> anyhow::Result<Exi
                 Some("stopped") => Wanted::Stopped,
                 Some(_) => Wanted::GivenUp,
             };
-            stop::release_ended(context, &domain, state, &why.into())
+            stop::release_ended(context, &domain, state, &why)
         }
         Command::Tend { domain } => tend::tend(context, &domain),
         Command::EndHung { domain, id, silent } => enrolled::hangs::end_hung(context, &domain, id, silent),
