@@ -7,14 +7,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use nines_proto::records::{Defect, DefectCause};
+use nines_proto::records::{Defect, DefectCause, FailingDisk};
 use nines_sys::child;
 use serde_json::Value;
 
 use crate::news::{News, tell};
 
-/// With a disk after it, this command shows what SMART knows.
-const SHOW_COMMAND: &str = "smartctl -a ";
 const SCAN_INTERVAL: Duration = Duration::from_secs(3600);
 /// Timeout for smartctl. It is long because a failing disk may answer slowly.
 const SMARTCTL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,8 +47,24 @@ struct Scan {
 #[derive(Debug, Clone)]
 struct Silent {
     disk: String,
-    /// Empty if it did not even tell that. After a reboot, another disk may have its name.
-    model: String,
+    /// `None` if it did not even tell that. After a reboot, another disk may have its name.
+    model: Option<String>,
+}
+
+impl Silent {
+    fn is(&self, failing: FailingDisk<'_>) -> bool {
+        failing.arguments == self.disk && (self.model.is_none() || failing.model == self.model.as_deref())
+    }
+
+    fn has(&self, defect: &Defect) -> bool {
+        let own = FailingDisk { arguments: &self.disk, model: self.model.as_deref() };
+        defect.command == show_command(&self.disk) && (self.model.is_none() || defect.serial() == own.serial())
+    }
+}
+
+/// The command that shows what SMART knows about a disk.
+fn show_command(disk: &str) -> String {
+    format!("smartctl -a {disk}")
 }
 
 /// The result of the last scan, which a thread repeats. `None` before the first scan, and after a failed one.
@@ -77,16 +91,13 @@ impl Smart {
         let Some(Scan { mut health, silent }) = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone() else {
             return reported;
         };
-        let is_about_silent_disk = |disk: Option<&str>, finding: &str| {
-            silent.iter().any(|it| disk == Some(&it.disk) && finding.contains(&it.model))
-        };
-        for finding in reported.failing {
-            if is_about_silent_disk(finding.split(" # ").next(), &finding) {
-                health.failing.push(finding);
+        for stored in reported.failing {
+            if silent.iter().any(|disk| disk.is(FailingDisk::parse(&stored))) {
+                health.failing.push(stored);
             }
         }
         for defect in reported.worn {
-            if is_about_silent_disk(defect.command.strip_prefix(SHOW_COMMAND), &defect.what) {
+            if silent.iter().any(|disk| disk.has(&defect)) {
                 health.worn.push(defect);
             }
         }
@@ -128,10 +139,10 @@ fn scan() -> Option<Scan> {
             found.failing.push(named(" # "));
         } else if let Some(wear) = wear(&answer) {
             let what = format!("SMART says that {} {wear}", named(" "));
-            let command = format!("{SHOW_COMMAND}{disk}");
+            let command = show_command(&disk);
             found.worn.push(Defect { cause: DefectCause::DiskWorn, what, command });
         } else if status == UNREAD || (status & COMMAND_FAILED != 0 && !has_attributes(&answer)) {
-            silent.push(Silent { disk, model: model.unwrap_or_default() });
+            silent.push(Silent { disk, model });
         }
     }
     Some(Scan { health: found, silent })
@@ -177,6 +188,26 @@ mod tests {
     fn each_kind_of_disk_is_known_by_its_model_and_serial() {
         for key in ["model_name", "scsi_model_name"] {
             assert_eq!(model(&json!({key: "X1", "serial_number": "7"}).to_string()).as_deref(), Some("(X1, serial 7)"));
+        }
+    }
+
+    #[test]
+    fn a_finding_stays_with_a_silent_disk_unless_another_disk_has_taken_its_name() {
+        let failing = FailingDisk::parse("/dev/sda # (X1, serial 7)");
+        let worn = Defect {
+            cause: DefectCause::DiskWorn,
+            what: "SMART says that /dev/sda (X1, serial 7) has used 93 % of its rated writes".into(),
+            command: "smartctl -a /dev/sda".into(),
+        };
+        for (disk, model, stays) in [
+            ("/dev/sda", Some("(X1, serial 7)"), true),
+            ("/dev/sda", None, true),
+            ("/dev/sda", Some("(X1, serial 8)"), false),
+            ("/dev/sdb", None, false),
+        ] {
+            let silent = Silent { disk: disk.into(), model: model.map(str::to_owned) };
+            assert_eq!(silent.is(failing), stays, "{silent:?}");
+            assert_eq!(silent.has(&worn), stays, "{silent:?}");
         }
     }
 
