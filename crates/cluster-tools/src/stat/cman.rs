@@ -41,6 +41,16 @@ pub fn expected_votes(status: &Status, conf: Option<&Conf>) -> u32 {
 /// The output of `cman_tool status`. `conf` is the configuration, if it is known, and `services` the number of
 /// services.
 pub fn status(status: &Status, conf: Option<&Conf>, services: usize) -> String {
+    let mut out = String::new();
+    for (label, value) in status_fields(status, conf, services) {
+        // Writing to a string does not fail.
+        let _ = writeln!(out, "{label}: {value}");
+    }
+    out
+}
+
+/// The label and the value of each line of [`status`].
+pub fn status_fields(status: &Status, conf: Option<&Conf>, services: usize) -> Vec<(&'static str, String)> {
     let me = status.members.iter().find(|member| member.name == status.node);
     let state = match me.map(|me| me.state) {
         Some(MemberState::Member) => "Cluster-Member",
@@ -60,7 +70,7 @@ pub fn status(status: &Status, conf: Option<&Conf>, services: usize) -> String {
     if held {
         flags += "DisallowedNodes ";
     }
-    let lines = [
+    let mut fields = vec![
         ("Version", VERSION.to_owned()),
         ("Config Version", status.config_version.to_string()),
         ("Cluster Name", clean(&status.cluster).into_owned()),
@@ -82,17 +92,12 @@ pub fn status(status: &Status, conf: Option<&Conf>, services: usize) -> String {
         ("Multicast addresses", String::new()),
         ("Node addresses", me.map_or_else(String::new, |me| format!("{} ", address(me)))),
     ];
-    let mut out = String::new();
-    for (key, value) in lines {
-        // Writing to a string does not fail.
-        let _ = writeln!(out, "{key}: {value}");
-    }
     if held {
         let names = status.members.iter().filter(|member| member.state == MemberState::Held);
         let names: String = names.map(|member| format!("{} ", clean(&member.name))).collect();
-        let _ = writeln!(out, "Disallowed nodes: {names}");
+        fields.push(("Disallowed nodes", names));
     }
-    out
+    fields
 }
 
 /// The member's address without its port.

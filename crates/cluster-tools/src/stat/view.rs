@@ -50,8 +50,9 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
             let conf = cman::conf(client);
             let services = cman::services(&status, &locks, &fences(client), &cman::lockspaces(client));
             let text = cman::status(&status, conf.as_ref(), services.len());
-            let facts = text.lines().filter_map(|line| line.split_once(": "));
-            let facts = facts.map(|(key, value)| (key.to_owned(), value.trim_end().to_owned())).collect();
+            let fields = cman::status_fields(&status, conf.as_ref(), services.len());
+            let facts =
+                fields.into_iter().map(|(label, value)| (label.to_owned(), value.trim_end().to_owned())).collect();
             Picture { facts, json: objects([&status])?, good: is_good(&status), text, ..Picture::default() }
         }
         View::Nodes { all, versions } => {
