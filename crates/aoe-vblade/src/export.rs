@@ -17,7 +17,7 @@ use nix::errno::Errno;
 use nix::unistd::gethostname;
 
 use crate::args::ExportOptions;
-use crate::ata::{Disk, Extent, Failure};
+use crate::ata::{Disk, Extent};
 use crate::commit::Commit;
 use crate::doubles::Doubles;
 use crate::interface::InterfaceId;
@@ -183,7 +183,7 @@ impl Export {
 
     /// Counts a failure of the disk, and logs at most one failure a second. If the disk itself has failed, SMART
     /// reports from now on that it is failing.
-    pub fn report_failure(&mut self, what: &str, extent: Option<Extent>, error: &io::Error) -> Failure {
+    pub fn report_failure(&mut self, what: &str, extent: Option<Extent>, error: &io::Error) {
         self.counters.disk_errors += 1;
         if is_disk_fault(error) {
             self.target.set_failing(true);
@@ -195,7 +195,6 @@ impl Export {
             let place = extent.map_or(String::new(), |at| format!(" of {} sectors at {}", at.sectors, at.first));
             log(format_args!("{address}: {what}{place}: {error} ({errors} errors so far)"));
         }
-        if what == "read" { Failure::UNREADABLE } else { Failure::FAULT }
     }
 }
 

@@ -59,7 +59,10 @@ impl Requests {
     /// later flush would succeed although the data is lost.
     pub(super) fn flush_ended(&mut self, exports: &mut Exports, id: ExportId, result: io::Result<()>) {
         let Some(export) = exports.get_mut(id) else { return };
-        let result = result.map_err(|error| export.report_failure("flush", None, &error));
+        if let Err(error) = &result {
+            export.report_failure(Work::Flush.name(), None, error);
+        }
+        let result = result.map_err(|_| Work::Flush.failure());
         let mut flushed = std::mem::take(&mut self.spare.flushed);
         let needs_another = export.commit.end(result.is_err(), |request| flushed.push(request));
         if needs_another {

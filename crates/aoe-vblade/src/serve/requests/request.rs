@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use nines_proto::mac::Mac;
 
-use crate::ata::Extent;
+use crate::ata::{Extent, Failure};
 use crate::export::ExportId;
 use crate::interface::InterfaceId;
 use crate::serve::frames::FrameId;
@@ -35,6 +35,14 @@ impl Work {
     /// Bytes to read or write.
     pub fn length(self) -> usize {
         self.extent().map_or(0, Extent::length)
+    }
+
+    /// What the client is told if the disk has failed to do the work.
+    pub fn failure(self) -> Failure {
+        match self {
+            Self::Read(_) => Failure::UNREADABLE,
+            Self::Write(_) | Self::Flush | Self::Trim => Failure::FAULT,
+        }
     }
 
     /// The name of the work, for messages.

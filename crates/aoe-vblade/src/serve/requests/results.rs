@@ -119,7 +119,11 @@ impl Requests {
         };
         let result = match result {
             Ok(()) if lost && !is_durable => Err(Failure::FAULT),
-            result => result.map_err(|error| exports[id].report_failure(work.name(), work.extent(), &error)),
+            Ok(()) => Ok(()),
+            Err(error) => {
+                exports[id].report_failure(work.name(), work.extent(), &error);
+                Err(work.failure())
+            }
         };
 
         let mut next = Some(frame);
