@@ -42,3 +42,6 @@ pub use keeper_lock::KeeperLock;
 
 /// xen-domctl sets this variable for vg-tool. Without it, a copy in a guest's mirror is activated read-only.
 pub const FOR_DOMAIN: &str = "VG_TOOL_FOR_DOMAIN";
+
+/// lvm2's words in front of a volume that is not activated, and of the cause. xen-keeper quotes what follows them.
+pub const ACTIVATION_REFUSED: &str = "Refusing activation of ";

@@ -86,10 +86,12 @@ impl Domctl {
 }
 
 /// What xl and vg-tool print in front of the cause of a failure.
-const CAUSE_PREFIXES: [&str; 2] = ["libxl: error: ", "Refusing activation of "];
+const CAUSE_PREFIXES: [&str; 2] = ["libxl: error: ", replica::ACTIVATION_REFUSED];
 
-/// Runs `xen-domctl` to its end, and logs what it writes. The reason for a failure is in its last line. If xl
-/// or vg-tool has failed, that line has only an exit status, and the program's first error has the cause.
+/// Runs `xen-domctl` to its end, and logs what it writes. Its exit status alone decides the kind of outcome.
+///
+/// The outcome quotes the last line for people. If xl or vg-tool has failed, that line has only an exit status, so the
+/// program's first error is quoted too.
 fn run(mut command: Command) -> Outcome {
     let mut group = match Group::start(command.stdout(Stdio::null()).stderr(Stdio::piped())) {
         Ok(group) => group,

@@ -39,6 +39,11 @@ impl Stop {
         Self::new(FAILED, message)
     }
 
+    /// A volume is not activated. `message` names the volume, and then the cause.
+    pub fn activation_refused(message: impl fmt::Display) -> Self {
+        Self::failed(format_args!("{}{message}", replica::ACTIVATION_REFUSED))
+    }
+
     /// Adds a line to the message.
     #[must_use]
     pub fn then(mut self, line: impl fmt::Display) -> Self {

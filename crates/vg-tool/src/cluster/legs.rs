@@ -215,7 +215,7 @@ impl<'a> Record<'a> {
         let mut order: Vec<_> = (0..usable.len()).filter(|leg| usable[*leg]).collect();
         let is_mirror = self.mirrored.kind == Kind::Mirror;
         if order.is_empty() || (self.cluster.is_none() && is_mirror && usable.contains(&false)) {
-            return Err(Stop::failed(format_args!("Refusing activation of partial LV {name}.")));
+            return Err(Stop::activation_refused(format_args!("partial LV {name}.")));
         }
         if self.cluster.is_none() {
             return Ok(order);
@@ -241,7 +241,7 @@ impl<'a> Record<'a> {
     fn only_incomplete(&self, leg: usize) -> Stop {
         let name = &self.name;
         let leg = &self.mirror.legs[leg].copy.volume;
-        Stop::failed(format_args!("Refusing activation of {name}: no leg with data is in reach."))
+        Stop::activation_refused(format_args!("{name}: no leg with data is in reach."))
             .then(format_args!("{leg} has never had all data. Bring the other disk back, or restore a backup."))
             .then(format_args!(
                 "If the disk that {leg} had before its rebuild is back: vg-tool lvconvert --repair {name}"
@@ -271,7 +271,7 @@ impl<'a> Record<'a> {
                 format!("its newest copy is {volume}{on}, which is not in reach")
             }
         };
-        Stop::failed(format_args!("Refusing activation of {name}: {why}.")).then(format_args!(
+        Stop::activation_refused(format_args!("{name}: {why}.")).then(format_args!(
             "To go on with {first}, and lose {lost}: vg-tool lvchange -aey --accept-stale REASON {name}"
         ))
     }

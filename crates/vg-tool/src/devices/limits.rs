@@ -44,7 +44,7 @@ pub fn check_complete(conf: &Conf, group: &Group, lv: &Lv) -> Result<()> {
     let vg = &group.vg;
     let missing = group.missing();
     if vg.parts(vg.root(lv)).into_iter().flat_map(|part| disks(vg, part)).any(|pv| missing.contains(&pv)) {
-        return Err(Stop::failed(format_args!("Refusing activation of partial LV {}/{}.", vg.name, lv.name))
+        return Err(Stop::activation_refused(format_args!("partial LV {}/{}.", vg.name, lv.name))
             .then("lvm.conf has activation_mode = \"complete\". Use --activationmode degraded."));
     }
     Ok(())

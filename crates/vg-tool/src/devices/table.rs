@@ -99,10 +99,7 @@ pub fn targets(
 
 /// The refusal of a volume that lies on a missing disk.
 pub(super) fn partial(vg: &Vg, lv: &Lv) -> Stop {
-    Stop::failed(format_args!(
-        "Refusing activation of partial LV {}/{}.  Bring its missing PV back first.",
-        vg.name, lv.name
-    ))
+    Stop::activation_refused(format_args!("partial LV {}/{}.  Bring its missing PV back first.", vg.name, lv.name))
 }
 
 /// The targets that map `sectors` of a volume to `places`, each a device and its first sector, in stripes of `chunk`.

@@ -222,8 +222,8 @@ pub fn note(record: &mut Record<'_>, unfit: &[Option<Unfit>], usable: &[bool], a
             Unfit::Unwritable if leg.copy.is_in_sync() && !accepts_stale => {
                 let volume = &leg.copy.volume;
                 let whole = whole_name(&leg.copy.volume);
-                return Err(Stop::failed(format_args!(
-                    "Refusing activation of {whole}: its newest copy is {volume}, and {UNWRITABLE}."
+                return Err(Stop::activation_refused(format_args!(
+                    "{whole}: its newest copy is {volume}, and {UNWRITABLE}."
                 ))
                 .then("vg-keeper copies the data to another leg, and then the volume can start.")
                 .then(format_args!("If the other leg's disk is gone for good: vg-tool lvconvert --repair {whole}")));

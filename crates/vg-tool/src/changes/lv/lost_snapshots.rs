@@ -58,14 +58,14 @@ pub fn check_obstacles(opened: &Opened, lv: &Lv) -> Result<()> {
         let origin = full_name(&vg, origin);
         let store = full_name(&vg, snapshot.store);
         // xen-keeper reports only the first line.
-        return Err(Stop::failed(match obstacle {
+        return Err(Stop::activation_refused(match obstacle {
             Obstacle::Merge => format!(
-                "Refusing activation of {name}: {origin} may be half merged, and the rest is in the snapshot {store} on a \
+                "{name}: {origin} may be half merged, and the rest is in the snapshot {store} on a \
                  missing disk. Bring that disk back. If it is gone for good: vg-tool lvremove {store}, and then restore a \
                  backup or check the file system."
             ),
             Obstacle::DiskOf(domain) => format!(
-                "Refusing activation of {name}: a write to {origin} would destroy the snapshot {store}, which is a disk of \
+                "{name}: a write to {origin} would destroy the snapshot {store}, which is a disk of \
                  the domain {domain} and lies on a missing disk. Bring that disk back. Or, if nothing writes to {origin}: \
                  vg-tool lvchange -p r {origin}. Or give the snapshot up: vg-tool lvremove {store}"
             ),

@@ -60,8 +60,8 @@ pub fn check_erased(opened: &mut Opened, lv: &Lv) -> Result<()> {
     if need(opened, half)? == Need::Nothing {
         return Ok(());
     }
-    Err(Stop::failed(format_args!(
-        "Refusing activation of {}/{}: it may have another volume's data until vg-keeper has erased it.",
+    Err(Stop::activation_refused(format_args!(
+        "{}/{}: it may have another volume's data until vg-keeper has erased it.",
         vg.name, half.name
     )))
 }
