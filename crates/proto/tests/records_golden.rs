@@ -116,6 +116,7 @@ fn the_disks_in_reach_and_the_moved_volumes_keep_the_names_of_their_fields() {
     assert_eq!(again::<Reach>(text).unwrap(), text);
     let text = include_str!("../../../tests/golden/records/reach-size.json").trim_end();
     assert_eq!(again::<Reach>(text).unwrap(), text);
+    assert!((0..text.len()).all(|end| again::<Reach>(&text[..end]).is_none()));
     let group: Group = serde_json::from_str(r#"{"name":"v","committed":7,"begun":7,"moved":{"abcdefgh":6}}"#).unwrap();
     assert!(group.has_moved("abcdefghijkl", 5));
 }
