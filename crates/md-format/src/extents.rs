@@ -73,7 +73,7 @@ impl Extents {
         let mut rest = &patch.bytes[..];
         for (disk, piece) in self.pieces(patch.place, rest.len() as u64) {
             let (bytes, later) = rest.split_at(usize::try_from(piece.end - piece.start).map_err(io::Error::other)?);
-            let disk = Disk::open(disk, true, false)?;
+            let disk = Disk::open_to_write(disk)?;
             disk.write(piece.start, bytes)?;
             disk.sync()?;
             rest = later;
@@ -90,7 +90,7 @@ impl Medium for Extents {
     fn read(&self, offset: u64, length: u64) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         for (disk, piece) in self.pieces(offset, length) {
-            bytes.extend(Disk::open(disk, false, false)?.read(piece.start, piece.end - piece.start)?);
+            bytes.extend(Disk::open_to_read(disk)?.read(piece.start, piece.end - piece.start)?);
         }
         Ok(bytes)
     }

@@ -45,7 +45,7 @@ impl Legs {
     /// # Errors
     /// As open(2).
     pub fn open_for_writing(&self, leg: usize) -> io::Result<Disk> {
-        Disk::open(&self.0[leg].device(), true, false)
+        Disk::open_to_write(&self.0[leg].device())
     }
 }
 

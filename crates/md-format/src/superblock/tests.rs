@@ -78,7 +78,7 @@ fn the_superblocks_in_all_partitions_are_marked_and_erased() {
     for (table, is_marked) in [("gpt", true), ("mbr", false)] {
         let file = tempfile::NamedTempFile::new_in(".").unwrap();
         std::fs::write(file.path(), md_disk(&format!("{table}-0"))).unwrap();
-        let disk = Disk::open(file.path(), true, false).unwrap();
+        let disk = Disk::open_to_write(file.path()).unwrap();
         let [own, other] = [0, 1].map(|number| Superblock::golden(&format!("{table}-{number}")));
         Superblock::expect_only(&disk, &[&own]).unwrap();
         let marked = Superblock::of(&disk).unwrap().unwrap();

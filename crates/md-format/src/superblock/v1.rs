@@ -280,9 +280,9 @@ mod tests {
             bytes[from..from + written.len()].copy_from_slice(&written);
             std::fs::write(file.path(), bytes).unwrap();
             // Not every file system allows O_DIRECT, which `Disk` uses.
-            let Ok(disk) = Disk::open(file.path(), false, false) else { return };
+            let Ok(disk) = Disk::open_to_read(file.path()) else { return };
             assert_eq!(Superblock::of(&disk).unwrap(), Some(Superblock::sample(1, 3)));
-            let disk = Disk::open(file.path(), true, false).unwrap();
+            let disk = Disk::open_to_write(file.path()).unwrap();
             Superblock::erase(&disk).unwrap();
             assert_eq!(Superblock::of(&disk).unwrap(), None);
         }

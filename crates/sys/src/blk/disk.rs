@@ -1,7 +1,7 @@
 //! Reads and writes a disk with direct I/O. The page cache is bypassed, because other hosts must see this host's writes
 //! at once, and because device-mapper uses the same disk without the block device's page cache.
 
-use std::fs::File;
+use std::fs::{File, OpenOptions};
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
@@ -24,13 +24,37 @@ pub struct Disk {
 
 impl Disk {
     /// # Errors
+    /// As open(2).
+    pub fn open_to_read(path: &Path) -> io::Result<Self> {
+        Self::open_with(path, File::options().read(true), OFlag::empty())
+    }
+
+    /// Opens a device for reading and writing. Others may have it open too.
+    ///
+    /// # Errors
+    /// As open(2).
+    pub fn open_to_write(path: &Path) -> io::Result<Self> {
+        Self::open_with(path, File::options().read(true).write(true), OFlag::empty())
+    }
+
+    /// Opens a device for reading and writing, unless it is in use.
+    ///
+    /// # Errors
+    /// As open(2). `EBUSY`: the device is mounted, or the kernel uses it.
+    pub fn open_exclusive(path: &Path) -> io::Result<Self> {
+        Self::open_with(path, File::options().read(true).write(true), OFlag::O_EXCL)
+    }
+
+    /// # Errors
     /// As open(2). With `exclusive`, `EBUSY`: the device is mounted, or the kernel uses it.
     pub fn open(path: &Path, write: bool, exclusive: bool) -> io::Result<Self> {
-        let mut flags = OFlag::O_DIRECT | OFlag::O_CLOEXEC;
-        if exclusive {
-            flags |= OFlag::O_EXCL;
-        }
-        let file = File::options().read(true).write(write).custom_flags(flags.bits()).open(path)?;
+        let flags = if exclusive { OFlag::O_EXCL } else { OFlag::empty() };
+        Self::open_with(path, File::options().read(true).write(write), flags)
+    }
+
+    fn open_with(path: &Path, options: &mut OpenOptions, flags: OFlag) -> io::Result<Self> {
+        let flags = flags | OFlag::O_DIRECT | OFlag::O_CLOEXEC;
+        let file = options.custom_flags(flags.bits()).open(path)?;
         let block = logical_block_size(&file).map_or(512, u64::from).clamp(512, PAGE as u64);
         Ok(Self { size: size(&file)?, file, block, is_killable: false })
     }
@@ -40,7 +64,7 @@ impl Disk {
     /// # Errors
     /// As open(2).
     pub fn open_killable(path: &Path) -> io::Result<Self> {
-        Ok(Self { is_killable: true, ..Self::open(path, false, false)? })
+        Ok(Self { is_killable: true, ..Self::open_to_read(path)? })
     }
 
     /// The size in bytes.
@@ -145,7 +169,7 @@ mod tests {
         // The test does nothing on a file system without O_DIRECT.
         let Ok(file) = tempfile::NamedTempFile::new_in(".") else { return };
         std::fs::write(file.path(), [7; 8192]).unwrap();
-        let Ok(disk) = Disk::open(file.path(), true, false) else { return };
+        let Ok(disk) = Disk::open_to_write(file.path()) else { return };
         disk.write(513, b"abc").unwrap();
         disk.write(4096, &[9; 512]).unwrap();
         disk.sync().unwrap();

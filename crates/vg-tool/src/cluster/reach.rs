@@ -63,7 +63,7 @@ impl Reached {
     /// Notes that writes to these disks have failed. A disk that can still be read is faulty, but counts as in reach.
     pub fn note_failed(&mut self, disks: &[Id]) {
         let is_readable = |device: &Device| {
-            let start = Disk::open(&device.path, false, false).and_then(|disk| disk.read(0, START));
+            let start = Disk::open_to_read(&device.path).and_then(|disk| disk.read(0, START));
             start.is_ok_and(|start| !start.is_empty())
         };
         for id in disks {

@@ -17,11 +17,12 @@ use crate::disks::scan::Found;
 /// return between a read and a write.
 fn takes_writes(found: &Found) -> Option<bool> {
     let place = found.label.metadata.first().map_or(0, |area| area.offset);
-    let open = |writes| Disk::open(&found.device.path, writes, false);
-    let read = || open(false).and_then(|disk| disk.read(place, 512)).ok().filter(|bytes| !bytes.is_empty());
+    let path = &found.device.path;
+    let read =
+        || Disk::open_to_read(path).and_then(|disk| disk.read(place, 512)).ok().filter(|bytes| !bytes.is_empty());
     for _ in 0..2 {
         let bytes = read()?;
-        let written = open(true).and_then(|disk| disk.write(place, &bytes).and_then(|()| disk.sync()));
+        let written = Disk::open_to_write(path).and_then(|disk| disk.write(place, &bytes).and_then(|()| disk.sync()));
         if written.is_ok() {
             return Some(true);
         }

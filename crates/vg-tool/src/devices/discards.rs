@@ -75,7 +75,7 @@ fn scratch(size: u64) -> Option<Range<u64>> {
 /// Writes a pattern into the unused part of a leg's metadata volume, discards it, and sees what is read back.
 fn try_out(metadata: &Path) -> io::Result<Effect> {
     const PATTERN: u8 = 0x5a;
-    let disk = Disk::open(metadata, true, false)?;
+    let disk = Disk::open_to_write(metadata)?;
     let long = scratch(disk.size()).ok_or(io::ErrorKind::StorageFull)?;
     let length = usize::try_from(long.end - long.start).map_err(io::Error::other)?;
     disk.write(long.start, &vec![PATTERN; length])?;

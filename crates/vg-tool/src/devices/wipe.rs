@@ -27,7 +27,7 @@ pub enum Search {
 /// # Errors
 /// The device cannot be written.
 pub fn clear_start(path: &Path) -> Result<()> {
-    let disk = Disk::open(path, true, false).at(path.display())?;
+    let disk = Disk::open_to_write(path).at(path.display())?;
     let length = usize::try_from(disk.size().min(4096)).at(path.display())?;
     disk.write(0, &vec![0; length]).and_then(|()| disk.sync()).at(path.display())
 }
@@ -43,7 +43,7 @@ pub fn clear_on_disk(world: &World, vg: &Vg, lv: &Lv) -> Result<()> {
         let (device, sector) = place(world, vg, lv, segment)?;
         let length =
             usize::try_from(u64::from(segment.count) * vg.extent_size * 512).map_or(left, |bytes| bytes.min(left));
-        let disk = Disk::open(&device.path, true, false).at(device.name())?;
+        let disk = Disk::open_to_write(&device.path).at(device.name())?;
         disk.write(sector * 512, &vec![0; length]).and_then(|()| disk.sync()).at(device.name())?;
         left -= length;
         if left == 0 {
@@ -72,7 +72,7 @@ pub fn read_start_on_disk(world: &World, vg: &Vg, lv: &Lv, length: u64) -> Resul
     let segment = first_segment(vg, lv)?;
     let (device, sector) = place(world, vg, lv, segment)?;
     let length = length.min(u64::from(segment.count) * vg.extent_size * 512);
-    Disk::open(&device.path, false, false).and_then(|disk| disk.read(sector * 512, length)).at(device.name())
+    Disk::open_to_read(&device.path).and_then(|disk| disk.read(sector * 512, length)).at(device.name())
 }
 
 /// Overwrites the bytes that [`read_start_on_disk`] has read. The first 4 KiB go last, because they describe the rest.
@@ -81,7 +81,7 @@ pub fn read_start_on_disk(world: &World, vg: &Vg, lv: &Lv, length: u64) -> Resul
 /// The disk is missing, or cannot be written.
 pub fn write_start_on_disk(world: &World, vg: &Vg, lv: &Lv, bytes: &[u8]) -> Result<()> {
     let (device, sector) = place(world, vg, lv, first_segment(vg, lv)?)?;
-    let disk = Disk::open(&device.path, true, false).at(device.name())?;
+    let disk = Disk::open_to_write(&device.path).at(device.name())?;
     let (header, rest) = bytes.split_at(bytes.len().min(4096));
     for (offset, bytes) in [(4096, rest), (0, header)].into_iter().filter(|(_, bytes)| !bytes.is_empty()) {
         disk.write(sector * 512 + offset, bytes).and_then(|()| disk.sync()).at(device.name())?;
@@ -108,7 +108,7 @@ fn place<'a>(world: &'a World, vg: &Vg, lv: &Lv, segment: &Segment) -> Result<(&
 /// # Errors
 /// The answer was no, or the device cannot be written.
 pub fn wipe_signatures(path: &Path, what: &str, search: Search, yes: bool, say: Say) -> Result<()> {
-    let disk = Disk::open(path, true, false).at(path.display())?;
+    let disk = Disk::open_to_write(path).at(path.display())?;
     let name = path.display();
     let mut there = find(&disk.read(0, SIGNATURE_SPAN).at(&name)?);
     for last in at_end(disk.size()) {

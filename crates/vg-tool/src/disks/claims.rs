@@ -57,7 +57,7 @@ fn is_rolled_back(pv: &Found, vg: &Vg) -> bool {
 /// The highest sequence number among the texts that are left on a disk. `None` if one of them is not of `vg`, because the
 /// numbers of another group do not tell what came first.
 fn newest_former_seqno(pv: &Found, vg: &Vg) -> Option<u32> {
-    let disk = Disk::open(&pv.device.path, false, false).ok()?;
+    let disk = Disk::open_to_read(&pv.device.path).ok()?;
     let mut newest = None;
     for region in &pv.label.metadata {
         if region.size > LARGEST_AREA {

@@ -135,7 +135,7 @@ impl Texts {
             return Err(warning(io::Error::from_raw_os_error(nix::libc::EIO)));
         }
         let began = Instant::now();
-        let disk = Disk::open(&device.path, false, false).map_err(warning)?;
+        let disk = Disk::open_to_read(&device.path).map_err(warning)?;
         let start = match disk.read(0, START) {
             Ok(start) => start,
             Err(error) => {

@@ -107,11 +107,11 @@ pub fn path_of(volume: &Volume) -> PathBuf {
 }
 
 pub fn open_to_read(volume: &Volume) -> anyhow::Result<Disk> {
-    crate::volume::open_to_read(&path_of(volume)).with_context(|| volume.to_string())
+    Disk::open_to_read(&path_of(volume)).with_context(|| volume.to_string())
 }
 
 pub fn open_to_write(volume: &Volume) -> anyhow::Result<Disk> {
-    crate::volume::open_to_write(&path_of(volume)).with_context(|| volume.to_string())
+    Disk::open_to_write(&path_of(volume)).with_context(|| volume.to_string())
 }
 
 /// On a terminal, shows how far the work has come in a volume. The next message replaces the line.

@@ -10,6 +10,7 @@ use anyhow::Context as _;
 use md_format::Superblock;
 use nines_cli::{No, log, now};
 use nines_proto::records::copies::{Copy, CopyReason};
+use nines_sys::blk::Disk;
 use nines_sys::dm::Control;
 use replica::KeeperLock;
 
@@ -19,7 +20,6 @@ use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::definition::copies;
 use crate::gates::all_gates;
-use crate::volume::open_to_read;
 
 /// How long a stale half may show no resync. An idle guest notices its loss only at its next write.
 const RESYNC_START_TIMEOUT: Duration = Duration::from_secs(180);
@@ -47,7 +47,7 @@ pub fn grow_half(
     let gate = gate.ok_or_else(|| {
         refusal("vg-keeper does not watch this copy: the copy's disk has failed, or vg-keeper does not run")
     })?;
-    let moved_superblock = Superblock::for_new_end(&open_to_read(&gate.device())?, size)?;
+    let moved_superblock = Superblock::for_new_end(&Disk::open_to_read(&gate.device())?, size)?;
     if moved_superblock.is_none() {
         drop(guard);
         return extend();

@@ -11,8 +11,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, ensure};
 use md_format::superblock::{Patch, v0, v1};
 use md_format::{Medium, Superblock};
-
-use crate::volume::open_to_write;
+use nines_sys::blk::Disk;
 
 /// The bytes of a superblock, with its table.
 const LENGTH: usize = 4096;
@@ -23,7 +22,7 @@ pub fn number(copies: &[PathBuf]) -> anyhow::Result<()> {
     let count = u8::try_from(copies.len()).context("too many copies for an md mirror")?;
     for (own, path) in (0..count).zip(copies) {
         let write = || {
-            let disk = open_to_write(path)?;
+            let disk = Disk::open_to_write(path)?;
             for patch in patches(&disk, own, count)? {
                 disk.write(patch.place, &patch.bytes)?;
             }

@@ -24,12 +24,13 @@ use nines_cli::{No, log, now};
 use nines_proto::ctl::{ClientError, ErrorKind};
 use nines_proto::records::copies::{Copy, Entry, Record, Single};
 use nines_proto::records::{Access, Use, keys};
+use nines_sys::blk::Disk;
 use replica::KeeperLock;
 use replica::guest_md::{Refusal, State, Volume, choose};
 use xen_host::domain::Domain;
 
 use crate::cluster::Cluster;
-use crate::volume::{Active, Removed, VgTool, VolumeDisk, open_to_read, open_to_write, uses};
+use crate::volume::{Active, Removed, VgTool, VolumeDisk, uses};
 pub use shared::{admit, admit_one};
 
 impl Cluster {
@@ -198,7 +199,7 @@ fn expect_only<'a>(attached: impl Iterator<Item = &'a Volume>, volume_disks: &[V
     let present: Vec<_> = members.iter().map(|(_, superblock)| *superblock).collect();
     for (volume, _) in &members {
         let Some(VolumeDisk { lv, .. }) = volume_disks.iter().find(|found| found.lv.id == volume.id) else { continue };
-        let disk = open_to_write(Path::new(&lv.path));
+        let disk = Disk::open_to_write(Path::new(&lv.path));
         disk.and_then(|disk| Superblock::expect_only(&disk, &present)).with_context(|| volume.name.clone())?;
     }
     Ok(())
@@ -224,7 +225,7 @@ fn volumes(
 
 /// The md superblock of the device at `path`. `None`: it has none.
 pub fn superblock(path: &Path) -> anyhow::Result<Option<Superblock>> {
-    open_to_read(path).and_then(|disk| Superblock::of(&disk)).with_context(|| path.display().to_string())
+    Disk::open_to_read(path).and_then(|disk| Superblock::of(&disk)).with_context(|| path.display().to_string())
 }
 
 /// Says why the domain cannot start from its copies, and which command helps.

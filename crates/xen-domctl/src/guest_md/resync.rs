@@ -8,10 +8,10 @@ use anyhow::Context as _;
 use md_format::Superblock;
 use nines_cli::No;
 use nines_proto::records::copies::{Copy, State};
+use nines_sys::blk::Disk;
 use nines_sys::poll::Polling;
 
 use crate::guest_md::superblock;
-use crate::volume::{open_to_read, open_to_write};
 
 /// How long to wait for the guest's md to notice the loss of a copy. A guest that writes notices it sooner. Other
 /// commands for the domain wait meanwhile.
@@ -68,7 +68,7 @@ impl ResyncSource {
             let why = "the guest has not noticed yet that this copy's disk was away; it does when it writes";
             return Err(No(why.into()).into());
         }
-        if own.predates_bitmap(&open_to_read(&self.device)?)? {
+        if own.predates_bitmap(&Disk::open_to_read(&self.device)?)? {
             return self.make_spare(&path);
         }
         Ok(())
@@ -76,8 +76,8 @@ impl ResyncSource {
 
     /// Makes the copy an md spare. If that is impossible, erases its superblock; a person then adds it in the guest.
     fn make_spare(&self, path: &Path) -> anyhow::Result<()> {
-        let disk = open_to_write(path)?;
-        let spare = Superblock::spare(&open_to_read(&self.device)?, disk.size())?;
+        let disk = Disk::open_to_write(path)?;
+        let spare = Superblock::spare(&Disk::open_to_read(&self.device)?, disk.size())?;
         Superblock::erase(&disk)?;
         if let Some(spare) = spare {
             disk.write(spare.place, &spare.bytes)?;
@@ -95,6 +95,6 @@ impl ResyncSource {
 }
 
 fn is_empty(path: &Path) -> anyhow::Result<bool> {
-    let start = open_to_read(path).and_then(|disk| disk.read(0, ZEROED_START_BYTES));
+    let start = Disk::open_to_read(path).and_then(|disk| disk.read(0, ZEROED_START_BYTES));
     Ok(start.with_context(|| path.display().to_string())?.iter().all(|byte| *byte == 0))
 }

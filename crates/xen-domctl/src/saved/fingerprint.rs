@@ -10,7 +10,7 @@ use nines_proto::records::{Access, Fingerprint};
 use nines_sys::blk;
 use xen_host::domain::Domain;
 
-use crate::volume::{VolumeDisk, open_to_read};
+use crate::volume::VolumeDisk;
 
 /// How many bytes are read at the start. The superblock of btrfs is at 64 KiB, the first label of ZFS ends at 256 KiB.
 const HEAD: u64 = 256 << 10;
@@ -75,7 +75,7 @@ fn fingerprint(vdev: &str, path: &Path, size: u64) -> anyhow::Result<Option<Fing
         let size = size.min(medium.size());
         Ok(Fingerprint { vdev: vdev.to_owned(), size, crc: crc(&medium, size)? })
     };
-    match open_to_read(path) {
+    match blk::Disk::open_to_read(path) {
         Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(None),
         opened => opened.and_then(read).map(Some).with_context(|| path.display().to_string()),
     }

@@ -6,7 +6,6 @@ pub mod paths;
 pub mod write_cache;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,7 +14,6 @@ use anyhow::{Context, anyhow, bail};
 use nines_cli::log;
 use nines_proto::records::copies::Copy;
 use nines_proto::records::{Access, Use, Volume};
-use nines_sys::blk::Disk;
 use nines_sys::poll::Polling;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -361,16 +359,6 @@ pub fn uses(domain: &Domain, volume_disks: &[VolumeDisk]) -> Vec<Use> {
     }
     uses.sort_by(|a, b| a.volume.cmp(&b.volume));
     uses
-}
-
-/// Opens a volume or a disk for reading, without the page cache.
-pub fn open_to_read(path: &Path) -> io::Result<Disk> {
-    Disk::open(path, false, false)
-}
-
-/// Opens a volume or a disk for reading and writing, without the page cache. Others may have it open too.
-pub fn open_to_write(path: &Path) -> io::Result<Disk> {
-    Disk::open(path, true, false)
 }
 
 const COLUMNS: &str =

@@ -46,7 +46,7 @@ impl Gate {
 
     /// Opens the device behind the gate for writing.
     pub fn open_behind(&self) -> io::Result<Disk> {
-        Disk::open(&self.behind()?, true, false)
+        Disk::open_to_write(&self.behind()?)
     }
 
     /// Makes the device `-held`. From now on vg-tool leaves the gate alone.

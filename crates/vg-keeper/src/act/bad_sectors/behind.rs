@@ -17,7 +17,7 @@ pub struct Behind<'a>(pub &'a Gate);
 impl Behind<'_> {
     /// Writes past the gate, and makes that durable.
     pub fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let disk = Disk::open(&self.0.device(), true, false)?;
+        let disk = Disk::open_to_write(&self.0.device())?;
         let disk = self.identify(disk)?;
         disk.write(offset, bytes)?;
         disk.sync()

@@ -70,7 +70,7 @@ fn check_not_at_end(session: &Session, vg: &Vg, lv: &Lv, half: &Half, size: u64)
     if session.is_active(vg, lv)?.is_none() {
         return Err(half.refusal("and is not linear").then("Extend it on a host where it is active."));
     }
-    let disk = Disk::open(&session.nodes.path(&vg.name, &lv.name), false, false);
+    let disk = Disk::open_to_read(&session.nodes.path(&vg.name, &lv.name));
     match disk.and_then(|disk| Superblock::for_new_end(&disk, size)).at(&half.name)? {
         None => Ok(()),
         Some(_) => Err(half

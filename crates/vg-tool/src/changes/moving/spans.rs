@@ -66,7 +66,7 @@ impl<'a> Spans<'a> {
             let Entry::Vacant(entry) = disks.entry(*id) else { continue };
             let found = opened.world.pvs.iter().find(|found| found.label.id == *id).ok_or("is missing").at(id)?;
             let name = found.device.name();
-            let disk = Disk::open(&found.device.path, true, false).at(&name)?;
+            let disk = Disk::open_to_write(&found.device.path).at(&name)?;
             entry.insert(OpenDisk { name, identity: found.identity, disk });
             paths.push(found.device.path.clone());
         }

@@ -47,7 +47,7 @@ impl Layout {
     pub fn wipe(&self, session: &Session, device: &Device, id: Id) -> Result<(Disk, Label)> {
         let name = device.name();
         // Open the device exclusively before anything is erased. That fails if the device is in use.
-        let disk = Disk::open(&device.path, true, true).map_err(|error| match error.raw_os_error() {
+        let disk = Disk::open_exclusive(&device.path).map_err(|error| match error.raw_os_error() {
             Some(code) if code == nix::errno::Errno::EBUSY as i32 => {
                 Stop::failed(format_args!("Can't open {name} exclusively.  Mounted filesystem?"))
             }
@@ -169,7 +169,7 @@ pub fn write_changed(session: &Session, found: &Found, label: &Label) -> Result<
     }
     let name = found.device.name();
     let new = label.metadata.iter().filter(|area| !found.label.metadata.contains(area));
-    write(&Disk::open(&found.device.path, true, false).at(&name)?, label, new, false, &name)
+    write(&Disk::open_to_write(&found.device.path).at(&name)?, label, new, false, &name)
 }
 
 fn write<'a>(
@@ -200,7 +200,7 @@ pub fn set_ignored(session: &Session, found: &Found, on: bool) -> Result<()> {
         let state = if on { "ignored" } else { "in-use" };
         return Err(Stop::failed(format_args!("Metadata areas on physical volume \"{name}\" already {state}.")));
     }
-    let disk = Disk::open(&found.device.path, true, false).at(&name)?;
+    let disk = Disk::open_to_write(&found.device.path).at(&name)?;
     if !session.is_test {
         for header in headers {
             disk.write(header.start, &header.emptied(on).encode()).at(&name)?;

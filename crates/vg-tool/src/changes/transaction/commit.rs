@@ -76,7 +76,7 @@ impl Writer {
                 "Cannot write metadata to {name}: this disk is slow, and its metadata was not read."
             )));
         }
-        let disk = Disk::open(&found.device.path, true, false).at(&name)?;
+        let disk = Disk::open_to_write(&found.device.path).at(&name)?;
         let at = self.disks.len();
         // An area with a damaged header is left as it is, for a repair.
         for header in found.areas.iter().filter_map(|area| area.header) {

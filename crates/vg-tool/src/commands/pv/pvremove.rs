@@ -64,7 +64,7 @@ fn remove(session: &Session, world: &World, path: &str) -> Result<()> {
             }
         }
     }
-    let disk = Disk::open(&device.path, true, true).at(&name)?;
+    let disk = Disk::open_exclusive(&device.path).at(&name)?;
     if !session.is_test {
         erase(&disk, &name)?;
     }

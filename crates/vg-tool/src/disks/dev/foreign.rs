@@ -17,7 +17,7 @@ const WIPEFS_TIMEOUT: Duration = Duration::from_secs(60);
 /// The disk has the label of LVM1 or of a GFS pool, or partitions that the kernel has not read. Or it cannot be read.
 pub fn check(device: &Device) -> Result<()> {
     let name = device.name();
-    let start = Disk::open(&device.path, false, false).and_then(|disk| disk.read(0, 512)).at(&name)?;
+    let start = Disk::open_to_read(&device.path).and_then(|disk| disk.read(0, 512)).at(&name)?;
     let is_whole = !device.sysfs.join("partition").exists() && number(&device.sysfs.join("loop/partscan")) != Some(0);
     let (cause, what) = match start.as_slice() {
         [b'H', b'M', 1 | 2, 0, ..] => ("has a signature", "the label of LVM1"),

@@ -89,7 +89,7 @@ mod tests {
         let Ok(mut file) = tempfile::NamedTempFile::new_in(".") else { return };
         file.write_all(&vec![0; usize::try_from(SIZE).unwrap()]).unwrap();
         file.as_file().write_all_at(bytes, place).unwrap();
-        if let Ok(disk) = Disk::open(file.path(), false, false) {
+        if let Ok(disk) = Disk::open_to_read(file.path()) {
             check(&disk);
         }
     }

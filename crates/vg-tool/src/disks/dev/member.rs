@@ -141,7 +141,7 @@ pub fn is_inside_member(device: &Device) -> bool {
     // The disk and its partitions are in the same folder of /dev.
     let Ok(node) = device.path.canonicalize() else { return false };
     let path = node.with_file_name(Path::new(&name).file_name().unwrap_or_default());
-    Disk::open(&path, false, false).and_then(|disk| md::has_whole(&disk, behind)).unwrap_or(false)
+    Disk::open_to_read(&path).and_then(|disk| md::has_whole(&disk, behind)).unwrap_or(false)
 }
 
 /// Checks that a disk is not an md member, before it gets or loses its label. As in LVM2, an md superblock at the end
@@ -152,7 +152,7 @@ pub fn is_inside_member(device: &Device) -> bool {
 pub fn check_whole(conf: &Conf, device: &Device) -> Result<()> {
     let name = device.name();
     let is_member = Checks::of(conf) != Checks::Off
-        && Disk::open(&device.path, false, false).and_then(|disk| md::is_at_end(&disk, None)).at(&name)?;
+        && Disk::open_to_read(&device.path).and_then(|disk| md::is_at_end(&disk, None)).at(&name)?;
     if is_member { Err(cannot_use(&name, Whole::Md)) } else { Ok(()) }
 }
 

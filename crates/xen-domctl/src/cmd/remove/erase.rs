@@ -164,9 +164,7 @@ fn erase(context: &Context, row: &Row, all: &[Row]) -> anyhow::Result<()> {
 }
 
 fn zero(context: &Context, volume: &str) -> anyhow::Result<()> {
-    let write = true;
-    let exclusive = true;
-    let disk = Disk::open(&Path::new("/dev").join(volume), write, exclusive)?;
+    let disk = Disk::open_exclusive(&Path::new("/dev").join(volume))?;
     let zeroes = Aligned::new(0, BLOCK);
     let done = AtomicU64::new(0);
     log(format_args!("{volume}: overwriting {} MiB", disk.size() >> 20));

@@ -6,6 +6,7 @@
 
 use std::io;
 use std::ops::Range;
+use std::path::Path;
 
 use lvm2_format::{Lv, Vg};
 
@@ -38,12 +39,12 @@ impl Samples {
 
     /// Fills the sample pages with bytes that are not zero. Call this before the erasure.
     pub fn mark(&self) -> Result<()> {
-        self.each(true, |disk, page| disk.write(page.start, &page.map(|_| b'?').collect::<Vec<_>>()))
+        self.each(Disk::open_to_write, |disk, page| disk.write(page.start, &page.map(|_| b'?').collect::<Vec<_>>()))
     }
 
     /// Checks that the sample pages hold only zeros. Call this after the erasure.
     pub fn check(&self) -> Result<()> {
-        self.each(false, |disk, Range { start, end }| {
+        self.each(Disk::open_to_read, |disk, Range { start, end }| {
             if disk.read(start, end - start)?.iter().all(|byte| *byte == 0) {
                 return Ok(());
             }
@@ -53,9 +54,13 @@ impl Samples {
         })
     }
 
-    fn each(&self, writes: bool, step: impl Fn(&Disk, Range<u64>) -> io::Result<()>) -> Result<()> {
+    fn each(
+        &self,
+        open: fn(&Path) -> io::Result<Disk>,
+        step: impl Fn(&Disk, Range<u64>) -> io::Result<()>,
+    ) -> Result<()> {
         self.0.iter().try_for_each(|(device, bytes)| {
-            let disk = Disk::open(&device.path, writes, false).at(device.name())?;
+            let disk = open(&device.path).at(device.name())?;
             pages(bytes).try_for_each(|page| step(&disk, page)).at(device.name())
         })
     }

@@ -42,7 +42,7 @@ impl FileSystem {
         if is_open && !is_mounted {
             return refuse("in use, perhaps by a domain, and not mounted on this host");
         }
-        let disk = Disk::open(path, false, false).at(path.display())?;
+        let disk = Disk::open_to_read(path).at(path.display())?;
         let start = disk.read(0, 4096).at(path.display())?;
         let is_xfs = start.starts_with(XFS_MAGIC);
         if !is_xfs && start.get(MAGIC_AT..MAGIC_AT + 2) != Some(&MAGIC) {

@@ -44,7 +44,7 @@ impl Subject {
         let (size, source) = if metadata.is_file() {
             (metadata.len(), Source::Image(File::open(name).at(name)?))
         } else if std::os::unix::fs::FileTypeExt::is_block_device(&metadata.file_type()) {
-            Disk::open(Path::new(name), false, false).map(|disk| (disk.size(), Source::Disk(disk))).at(name)?
+            Disk::open_to_read(Path::new(name)).map(|disk| (disk.size(), Source::Disk(disk))).at(name)?
         } else {
             return Err("neither a disk nor a file").at(name);
         };

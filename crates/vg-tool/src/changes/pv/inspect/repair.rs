@@ -66,7 +66,7 @@ pub fn repair(session: &Session, path: &str, file: &str, settings: &Settings) ->
         let slot = area.prepare(&text)?;
         area.commit(slot, None)?;
     }
-    let disk = Disk::open(&device.path, true, false).at(path)?;
+    let disk = Disk::open_to_write(&device.path).at(path)?;
     disk.write(label.sector * SECTOR as u64, &label.encode().at(path)?).and_then(|()| disk.sync()).at(path)
 }
 

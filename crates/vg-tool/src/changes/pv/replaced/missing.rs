@@ -89,7 +89,7 @@ fn confirm(
     let device = dev::find(&opened.world.devices, path)?.clone();
     check_free(session, &opened.world, &device)?;
     let needed = pv.pe_start.saturating_add(u64::from(pv.pe_count).saturating_mul(vg.extent_size));
-    let sectors = dev::Disk::open(&device.path, false, false).at(path)?.size() / 512;
+    let sectors = dev::Disk::open_to_read(&device.path).at(path)?.size() / 512;
     if sectors < needed {
         return Err(Stop::failed(format_args!(
             "{path} is smaller than the {} of PV {}.",

@@ -88,7 +88,7 @@ fn stamp(found: &Found, stamp: Stamp) -> Result<Life> {
         .encode(&found.label)
         .ok_or("has no room in its label to mark it as a new disk; label it with vg-tool pvcreate")
         .at(&name)?;
-    let disk = Disk::open(&found.device.path, true, false).at(&name)?;
+    let disk = Disk::open_to_write(&found.device.path).at(&name)?;
     disk.write(STAMP_AT, &sector).and_then(|()| disk.sync()).at(&name)?;
     Ok(Life::Stamped(stamp))
 }

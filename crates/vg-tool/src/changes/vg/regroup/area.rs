@@ -91,6 +91,6 @@ impl<'a> Area<'a> {
     }
 
     fn open(&self) -> Result<Disk> {
-        Disk::open(&self.device.path, true, false).at(self.device.name())
+        Disk::open_to_write(&self.device.path).at(self.device.name())
     }
 }

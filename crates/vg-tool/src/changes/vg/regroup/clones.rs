@@ -184,8 +184,7 @@ fn check_distinct(all: &World, found: &Found) -> Result<()> {
     for duplicate in duplicates_of(all, found) {
         let name = found.device.name();
         let other = duplicate.device.name();
-        if Disk::open(&duplicate.device.path, false, false).and_then(|disk| disk.read(at, 32)).at(&other)?
-            == mark.as_bytes()
+        if Disk::open_to_read(&duplicate.device.path).and_then(|disk| disk.read(at, 32)).at(&other)? == mark.as_bytes()
         {
             return Err(Stop::failed(format_args!("{name} is not a copy: it is the same disk as {other}.")));
         }
