@@ -111,8 +111,12 @@ impl Link {
         self.watch.take()?;
         // The first read goes through the quorum, so it includes all earlier writes of this host. Later reads are
         // local, and never return older data than the first.
-        let is_local_read = self.entries.is_some();
-        match self.client.keys(keys::DLM_SPACES, is_local_read) {
+        let answer = if self.entries.is_some() {
+            self.client.last_seen_keys(keys::DLM_SPACES)
+        } else {
+            self.client.current_keys(keys::DLM_SPACES)
+        };
+        match answer {
             Ok((revision, entries)) => {
                 self.watch.ask(keys::DLM_SPACES, revision)?;
                 self.entries = Some(entries);

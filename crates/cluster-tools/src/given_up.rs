@@ -56,7 +56,7 @@ impl GivenUp {
     fn mark_one(&mut self, client: &mut Client, name: &str, node: &str) -> Result<(), ClientError> {
         let key = keys::domain(name);
         loop {
-            let (_, entry) = client.get(&key, false)?;
+            let (_, entry) = client.current_key(&key)?;
             let marked = entry.as_ref().and_then(|entry| given_up(&entry.value, node));
             let (Some(entry), Some(marked)) = (entry, marked) else {
                 self.0.push(Domain { name: name.to_owned(), undo: None });

@@ -130,7 +130,7 @@ pub(crate) fn wait_for_end(client: &Client, until: Instant) -> anyhow::Result<()
 fn refused(client: &mut Client, node: &str, refusal: &Failure, json: bool) -> anyhow::Result<Exit> {
     // If the locks or keys cannot be read, the daemon's reason is still printed.
     let locks = client.locks().unwrap_or_default();
-    let keys = client.keys("", true).map(|(_, keys)| keys).unwrap_or_default();
+    let keys = client.last_seen_keys("").map(|(_, keys)| keys).unwrap_or_default();
     let obstacles = obstacles(node, &locks, &keys);
     let mut out = nines_cli::stdout();
     for Obstacle { kind, name, note, command } in &obstacles {

@@ -35,7 +35,7 @@ pub fn record_loss(export: &str, writers: &[Writer]) -> anyhow::Result<BTreeMap<
     let mut client = Client::connect(None)?;
     // This needs a majority, so what is read next is up to date too.
     let mut entries = Entry::all(&mut client)?;
-    let (_, mirrors) = client.keys(keys::MIRRORS, false)?;
+    let (_, mirrors) = client.current_keys(keys::MIRRORS)?;
     let locks = client.locks()?;
     let status = client.status()?;
     let in_state = |state| status.members.iter().filter(move |member| member.state == state);

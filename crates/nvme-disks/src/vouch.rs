@@ -132,7 +132,7 @@ fn ask_by_key(name: &Name, ended: &Receiver<()>) -> anyhow::Result<Option<bool>>
         }
     }
 
-    let (_, Some(entry)) = client.get(&key, true)? else { return Ok(None) };
+    let (_, Some(entry)) = client.last_seen_key(&key)? else { return Ok(None) };
     // vg-keeper deletes a key that is left.
     let _ = client.replace(&key, None, entry.revision);
     Ok(serde_json::from_str::<Question>(&entry.value)?.is_unbroken)

@@ -60,11 +60,16 @@ impl Map {
         if fits && has_mark && is_hex(&map.written) { Some(map) } else { None }
     }
 
-    /// Reads the map of the volume with this id. `None`: there is no valid one, or the cluster does not answer. With
-    /// `stale`, this host's local copy of the key is read, so the caller must just have read another key with a
+    /// Reads the map of the volume with this id. `None`: there is no valid one, or the cluster does not answer.
+    pub fn current(client: &mut Client, id: &str) -> Option<Self> {
+        let (_, entry) = client.current_key(&format!("{CHANGES}{id}")).ok()?;
+        Self::parse(&entry?.value)
+    }
+
+    /// As [`Self::current`], from this host's copy of the key. So the caller must just have read another key with a
     /// majority.
-    pub fn get(client: &mut Client, id: &str, stale: bool) -> Option<Self> {
-        let (_, entry) = client.get(&format!("{CHANGES}{id}"), stale).ok()?;
+    pub fn last_seen(client: &mut Client, id: &str) -> Option<Self> {
+        let (_, entry) = client.last_seen_key(&format!("{CHANGES}{id}")).ok()?;
         Self::parse(&entry?.value)
     }
 
@@ -75,7 +80,7 @@ impl Map {
     pub fn put(client: &mut Client, id: &str, map: Option<&Self>) -> io::Result<()> {
         let key = format!("{CHANGES}{id}");
         let value = map.map(serde_json::to_string).transpose()?;
-        let (_, entry) = client.get(&key, false).map_err(io::Error::other)?;
+        let (_, entry) = client.current_key(&key).map_err(io::Error::other)?;
         let revision = entry.map_or(0, |entry| entry.revision);
         if revision == 0 && value.is_none() {
             return Ok(());

@@ -39,7 +39,7 @@ fn check(socket: Option<&Path>) -> Result<()> {
     let mut client = Client::connect(socket)?;
     let node = client.status()?.node;
     let key = keys::machine(&node);
-    let (_, entry) = client.get(&key, false)?;
+    let (_, entry) = client.current_key(&key)?;
     let former: Machine = entry.as_ref().and_then(|it| serde_json::from_str(&it.value).ok()).unwrap_or_default();
 
     let present = if former.differs_from(&nics) {

@@ -87,7 +87,7 @@ fn keep_watching(
 }
 
 fn watch_keys(client: &mut Client, news: &Sender<News>) -> Result<(), ClientError> {
-    let (mut revision, _) = client.get(KEYS, true)?;
+    let (mut revision, _) = client.last_seen_key(KEYS)?;
     tell(news);
     loop {
         let (next, events) = client.watch(KEYS, revision, None)?;

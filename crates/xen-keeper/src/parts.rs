@@ -44,7 +44,7 @@ fn mark_as_ended(socket: Option<&Path>) -> Option<u64> {
         return None;
     }
     let key = keys::host(&status.node);
-    let (_, entry) = client.get(&key, true).ok()?;
+    let (_, entry) = client.last_seen_key(&key).ok()?;
     let entry = entry?;
     let report = serde_json::from_str::<Report>(&entry.value).ok()?.ended();
     let value = serde_json::to_string(&report).ok()?;

@@ -30,14 +30,14 @@ impl Files {
     pub fn connect(socket: Option<&Path>) -> anyhow::Result<Self> {
         let mut client = Client::connect(socket)?;
         // This read goes through the quorum, so every later read includes all keys that this host has written.
-        client.get(DLM_FILES, false)?;
+        client.current_key(DLM_FILES)?;
         let node = Identity::of(&client.status()?)?.node;
         Ok(Self { client, node })
     }
 
     /// The revision of the newest change of any key.
     pub fn revision(&mut self) -> anyhow::Result<u64> {
-        let (revision, _) = self.client.get(DLM_FILES, true)?;
+        let (revision, _) = self.client.last_seen_key(DLM_FILES)?;
         Ok(revision)
     }
 
@@ -49,7 +49,7 @@ impl Files {
         let range = Range { member, owner, pid, exclusive: request.exclusive != 0, start, end };
         // The loop repeats when another host has changed the key between the read and the write.
         loop {
-            let (_, entry) = self.client.get(&key, false)?;
+            let (_, entry) = self.client.current_key(&key)?;
             let before = self.current_locks(entry.as_slice())?.pop().unwrap_or_default();
             let mut ranges = before.clone();
             match (request.operation, before.obstacle(&range)) {
@@ -84,7 +84,7 @@ impl Files {
 
     /// Deletes the keys that have only locks of former members.
     pub fn sweep(&mut self) -> anyhow::Result<()> {
-        let (_, entries) = self.client.keys(DLM_FILES, true)?;
+        let (_, entries) = self.client.last_seen_keys(DLM_FILES)?;
         for (entry, ranges) in entries.iter().zip(self.current_locks(&entries)?) {
             if ranges.0.is_empty() {
                 self.write(&entry.key, &ranges, entry.revision)?;
@@ -94,7 +94,7 @@ impl Files {
     }
 
     fn spaces(&mut self) -> anyhow::Result<Spaces> {
-        let (_, entries) = self.client.keys(keys::DLM_SPACES, true)?;
+        let (_, entries) = self.client.last_seen_keys(keys::DLM_SPACES)?;
         dlm::read(&entries).map_err(anyhow::Error::msg)
     }
 
@@ -122,7 +122,7 @@ impl Files {
     }
 
     fn has_room(&mut self, ranges: &Ranges) -> anyhow::Result<bool> {
-        let (_, entries) = self.client.keys(DLM_FILES, true)?;
+        let (_, entries) = self.client.last_seen_keys(DLM_FILES)?;
         let bytes: usize = entries.iter().map(|entry| entry.value.len()).sum();
         // Keep a quarter of the size limit free, because the numbers in the value can get longer without a new range.
         let fits = serde_json::to_string(ranges)?.len() <= MAX_VALUE / 4 * 3;

@@ -29,7 +29,7 @@ pub fn conf(client: &mut Client) -> Option<Conf> {
 
 /// The lockspaces of the kernels' DLM, if they are known.
 pub fn lockspaces(client: &mut Client) -> Spaces {
-    let Ok((_, entries)) = client.keys(keys::DLM_SPACES, true) else { return Spaces::default() };
+    let Ok((_, entries)) = client.last_seen_keys(keys::DLM_SPACES) else { return Spaces::default() };
     dlm::read(&entries).unwrap_or_default()
 }
 

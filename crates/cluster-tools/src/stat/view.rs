@@ -98,7 +98,7 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
             tables::conf(&entries).picture(&[0], objects(&entries)?)
         }
         View::Keys { prefix } => {
-            let (_, entries) = client.keys(prefix, true)?;
+            let (_, entries) = client.last_seen_keys(prefix)?;
             tables::keys(&entries).picture(&[0], objects(&entries)?)
         }
         View::Links => {

@@ -197,7 +197,7 @@ impl Client {
         let mut former = self.status()?;
         let mut attempts = 0;
         loop {
-            let (_, entries) = self.keys(prefix, true)?;
+            let (_, entries) = self.last_seen_keys(prefix)?;
             let locks = self.locks()?;
             // Read the status last. Then, if a lock is free because its host has left, the status shows that too.
             let status = self.status()?;

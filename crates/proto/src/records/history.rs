@@ -61,7 +61,7 @@ impl Event {
     /// # Errors
     /// cluster-join does not answer.
     pub fn all(client: &mut Client) -> Result<Vec<Self>, ClientError> {
-        let (_, pages) = client.keys(HISTORY, true)?;
+        let (_, pages) = client.last_seen_keys(HISTORY)?;
         Ok(pages.iter().flat_map(|page| page.value.lines()).flat_map(serde_json::from_str).collect())
     }
 
@@ -77,7 +77,7 @@ impl Event {
         let line = serde_json::to_string(&stored).unwrap_or_default();
         let mut tries = 0;
         loop {
-            let (_, pages) = client.keys(HISTORY, true)?;
+            let (_, pages) = client.last_seen_keys(HISTORY)?;
             tries += 1;
             match write_line(client, &pages, &line) {
                 Err(ClientError::Refused(why))

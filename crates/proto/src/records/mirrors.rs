@@ -220,7 +220,7 @@ impl Stored {
     /// # Errors
     /// The cluster has no majority, or a later version has written a record that this one cannot read.
     pub fn get(client: &mut Client, id: &str) -> Result<Self, String> {
-        let (_, entry) = client.get(&format!("{MIRRORS}{id}"), false).map_err(|error| error.to_string())?;
+        let (_, entry) = client.current_key(&format!("{MIRRORS}{id}")).map_err(|error| error.to_string())?;
         match entry.as_ref().and_then(Self::read) {
             Some(read) => read,
             None => Ok(Self { id: id.into(), ..Self::default() }),

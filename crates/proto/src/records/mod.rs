@@ -74,7 +74,7 @@ pub struct Keyed<T> {
 pub fn snapshot(client: &mut Client) -> Result<(Status, Vec<KeyEntry>, Vec<LockState>), ClientError> {
     let (status, mut entries, locks) = client.snapshot(keys::XEN)?;
     for prefix in [keys::GROUPS, keys::DAEMONS] {
-        let (_, more) = client.keys(prefix, true)?;
+        let (_, more) = client.last_seen_keys(prefix)?;
         entries.extend(more);
     }
     Ok((status, entries, locks))

@@ -61,7 +61,7 @@ impl Expendable {
         let removal = |entry| Cut { entry, value: None };
         let mut cuts: Vec<_> = match self {
             Self::Events(kept) => {
-                let (_, mut pages) = client.keys(HISTORY, true)?;
+                let (_, mut pages) = client.last_seen_keys(HISTORY)?;
                 pages.truncate(pages.len().saturating_sub(kept));
                 return Ok(pages.into_iter().map(removal).collect());
             }
@@ -72,11 +72,11 @@ impl Expendable {
                     let cut = Cut { entry, value: Some(shorter) };
                     if cut.saved_bytes() > 0 { Some(cut) } else { None }
                 };
-                let (_, ledgers) = client.keys(OUTAGES, true)?;
+                let (_, ledgers) = client.last_seen_keys(OUTAGES)?;
                 ledgers.into_iter().filter_map(shorten).collect()
             }
             Self::Maps => {
-                let (_, maps) = client.keys(CHANGES, true)?;
+                let (_, maps) = client.last_seen_keys(CHANGES)?;
                 maps.into_iter().map(removal).collect()
             }
         };

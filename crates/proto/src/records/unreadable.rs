@@ -62,7 +62,7 @@ impl Unreadable {
     /// # Errors
     /// The cluster has no majority.
     pub fn get(client: &mut Client, id: &str) -> Result<(Self, u64), ClientError> {
-        let (_, entry) = client.get(&format!("{UNREADABLE}{id}"), false)?;
+        let (_, entry) = client.current_key(&format!("{UNREADABLE}{id}"))?;
         let Some(entry) = entry else { return Ok((Self::default(), 0)) };
         let record = serde_json::from_str(&entry.value).unwrap_or_default();
         Ok((record, entry.revision))

@@ -45,7 +45,7 @@ impl Records {
     /// # Errors
     /// The cluster has no majority.
     pub fn read(client: &mut Client) -> Result<Self, ClientError> {
-        let (_, entries) = client.keys(keys::XEN, false)?;
+        let (_, entries) = client.current_keys(keys::XEN)?;
         let status = client.status()?;
         let members = status.members.into_iter().filter(|member| member.state == MemberState::Member);
         Ok(Self {

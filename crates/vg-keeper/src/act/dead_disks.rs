@@ -168,7 +168,7 @@ impl Disks {
     fn hosts(&self) -> Result<Known, ClientError> {
         let mut client = Client::connect(self.socket.as_deref())?;
         let status = client.status()?;
-        let (_, reports) = client.keys(&keys::host(""), true)?;
+        let (_, reports) = client.last_seen_keys(&keys::host(""))?;
         let (known, _broken) = Known::read(&status, &reports, &[]);
         Ok(known)
     }

@@ -31,7 +31,7 @@ fn follow(socket: Option<&Path>, last_error: &mut LastError) -> Result<(), Clien
     let node = client.status()?.node;
     let prefix = keys::grown(&node);
     loop {
-        let (revision, entries) = client.keys(&prefix, false)?;
+        let (revision, entries) = client.current_keys(&prefix)?;
         let mut failures = Vec::new();
         for entry in entries {
             let is_its_lock = |lock: &LockState| entry.key.strip_prefix(&prefix) == Some(&lock.resource);

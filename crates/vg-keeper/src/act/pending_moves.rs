@@ -18,7 +18,7 @@ use replica::mapped;
 
 use crate::act::vg_tool::vg_tool;
 use crate::cluster::keep_following;
-use crate::cluster::stalls::{Finder, Stalls, published};
+use crate::cluster::stalls::{Finder, Stalls, last_seen_stalls};
 use crate::decide::failing_moves::Failures;
 use crate::log_once::LastError;
 use crate::watch::labels::reach;
@@ -60,9 +60,9 @@ pub fn start(socket: Option<PathBuf>, stalls: Stalls) -> io::Result<()> {
 /// `runs` is by the key of the group. Returns only with an error.
 fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Stalls) -> Result<(), ClientError> {
     let mut client = Client::connect(socket)?;
-    let mut inherited = if runs.is_empty() { published(&mut client, true)? } else { Vec::new() };
+    let mut inherited = if runs.is_empty() { last_seen_stalls(&mut client)? } else { Vec::new() };
     loop {
-        let (revision, entries) = client.keys(GROUPS, true)?;
+        let (revision, entries) = client.last_seen_keys(GROUPS)?;
         runs.retain(|key, _| entries.iter().any(|entry| entry.key == *key));
         // A rebuild changes the group after the record of its volume, so the watch below does not miss it.
         let unfilled = unfilled_mirrors(&mut client)?;
@@ -98,7 +98,7 @@ fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Sta
 
 /// The `raid1` volumes with a new leg that has never been in sync.
 fn unfilled_mirrors(client: &mut Client) -> Result<Vec<Stored>, ClientError> {
-    let (_, entries) = client.keys(MIRRORS, true)?;
+    let (_, entries) = client.last_seen_keys(MIRRORS)?;
     let mirrors = entries.iter().filter_map(|entry| Stored::read(entry)?.ok());
     let is_new = |leg: &Leg| leg.meta.is_some() && leg.copy.state.is_incomplete();
     Ok(mirrors.filter(|stored| stored.mirror.legs.iter().any(is_new)).collect())

@@ -34,7 +34,7 @@ fn follow(socket: Option<&Path>) -> Result<(), ClientError> {
     let mut client = Client::connect(socket)?;
     let prefix = keys::orders(&client.status()?.node);
     loop {
-        let (revision, entries) = client.keys(&prefix, false)?;
+        let (revision, entries) = client.current_keys(&prefix)?;
         entries.iter().try_for_each(|entry| serve(&mut client, entry))?;
         let timeout = if entries.is_empty() { None } else { Some(RETRY_DELAY) };
         match client.watch(&prefix, revision, timeout) {

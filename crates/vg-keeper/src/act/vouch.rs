@@ -31,7 +31,7 @@ fn follow(socket: Option<&Path>) -> Result<(), ClientError> {
     let mut client = Client::connect(socket)?;
     let prefix = keys::vouch(&client.status()?.node);
     loop {
-        let (revision, entries) = client.keys(&prefix, true)?;
+        let (revision, entries) = client.last_seen_keys(&prefix)?;
         for entry in &entries {
             answer(&mut client, entry)?;
         }

@@ -37,7 +37,7 @@ struct Fingerprint {
 
 fn fingerprint(client: &mut Client) -> Result<Fingerprint, ClientError> {
     let status = client.status()?;
-    let (revision, _) = client.get(keys::PLAN, true)?;
+    let (revision, _) = client.last_seen_key(keys::PLAN)?;
     Ok(Fingerprint { quorate: status.quorate, members: status.members.iter().map(|it| it.state).collect(), revision })
 }
 
@@ -124,7 +124,7 @@ impl Cluster {
 pub fn publish(socket: Option<&Path>, prefix: &str, value: Option<String>) -> Result<(), ClientError> {
     let mut client = Client::connect(socket)?;
     let key = format!("{prefix}{}", client.status()?.node);
-    let (_, entry) = client.get(&key, false)?;
+    let (_, entry) = client.current_key(&key)?;
     if value.as_ref() != entry.as_ref().map(|entry| &entry.value) {
         client.replace(&key, value, entry.map_or(0, |entry| entry.revision))?;
     }
@@ -144,8 +144,9 @@ struct ClusterState {
 /// first, and then does a quorum read of the keys if the status says that there is quorum.
 fn read(client: &mut Client) -> Result<ClusterState, ClientError> {
     let status = client.status()?;
-    let (_, mut entries) = client.keys(keys::XEN, !status.quorate)?;
-    let (_, groups) = client.keys(keys::GROUPS, true)?;
+    let (_, mut entries) =
+        if status.quorate { client.current_keys(keys::XEN)? } else { client.last_seen_keys(keys::XEN)? };
+    let (_, groups) = client.last_seen_keys(keys::GROUPS)?;
     entries.extend(groups);
     let locks = client.locks()?;
     let (known, broken) = Known::read(&status, &entries, &locks);

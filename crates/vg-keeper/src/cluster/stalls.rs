@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use nines_proto::ctl::{Client, ClientError};
+use nines_proto::ctl::{Client, ClientError, KeyEntry};
 use nines_proto::records::keys::STALLS;
 use nines_proto::records::stalls::{Stall, Stalled};
 
@@ -91,7 +91,7 @@ impl Stalls {
         let mut written = None;
         keep_following("stalls", POLL_INTERVAL, move || {
             if own.findings().inherited.is_none() {
-                let inherited = published(&mut Client::connect(socket.as_deref())?, false)?;
+                let inherited = published(&mut Client::connect(socket.as_deref())?)?;
                 own.findings().inherited = Some(inherited);
             }
             let all = own.findings().update();
@@ -133,11 +133,26 @@ impl Stalls {
     }
 }
 
-/// The stalls in this host's key. With `stale` this needs no quorum.
-pub fn published(client: &mut Client, stale: bool) -> Result<Vec<Stall>, ClientError> {
-    let key = format!("{STALLS}{}", client.status()?.node);
-    let (_, entry) = client.get(&key, stale)?;
-    Ok(entry.and_then(|entry| serde_json::from_str(&entry.value).ok()).unwrap_or_default())
+/// The stalls in this host's key. This needs quorum.
+fn published(client: &mut Client) -> Result<Vec<Stall>, ClientError> {
+    let key = own_key(client)?;
+    let (_, entry) = client.current_key(&key)?;
+    Ok(stalls_in(entry))
+}
+
+/// The stalls in this host's copy of its key. This needs no quorum.
+pub fn last_seen_stalls(client: &mut Client) -> Result<Vec<Stall>, ClientError> {
+    let key = own_key(client)?;
+    let (_, entry) = client.last_seen_key(&key)?;
+    Ok(stalls_in(entry))
+}
+
+fn own_key(client: &mut Client) -> Result<String, ClientError> {
+    Ok(format!("{STALLS}{}", client.status()?.node))
+}
+
+fn stalls_in(entry: Option<KeyEntry>) -> Vec<Stall> {
+    entry.and_then(|entry| serde_json::from_str(&entry.value).ok()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -67,7 +67,7 @@ pub fn ask(key: &str, order: &Order) -> std::result::Result<std::result::Result<
     client.put(key, &serde_json::to_string(order).unwrap_or_default(), None, KeyOwner::Cluster)?;
     let began = Instant::now();
     loop {
-        let (revision, Some(entry)) = client.get(key, false)? else { return Ok(Err("has dropped the command")) };
+        let (revision, Some(entry)) = client.current_key(key)? else { return Ok(Err("has dropped the command")) };
         let now: Order = serde_json::from_str(&entry.value).unwrap_or_default();
         let left = if now.taken { FINISH_TIMEOUT } else { START_TIMEOUT }.saturating_sub(began.elapsed());
         if now.answer.is_some() || left.is_zero() {

@@ -18,7 +18,7 @@ pub fn clear(session: &Session, group: &str, volume: &str) -> Result<()> {
     session.refuse_test()?;
     let name = format!("{group}/{volume}");
     let mut cluster = Cluster::join()?;
-    let (_, mut entries) = cluster.client.keys(UNFLUSHED, false).at(&name)?;
+    let (_, mut entries) = cluster.client.current_keys(UNFLUSHED).at(&name)?;
     entries.retain(|entry| Unflushed::read(entry).is_some_and(|record| record.volume == name));
     for entry in &entries {
         cluster.client.replace(&entry.key, None, entry.revision).at(&name)?;
@@ -42,7 +42,7 @@ pub fn follow(opened: &mut Opened, old: &Vg) {
         return;
     }
     let Some(cluster) = &mut opened.cluster else { return };
-    for entry in cluster.client.keys(UNFLUSHED, true).map(|(_, entries)| entries).unwrap_or_default() {
+    for entry in cluster.client.last_seen_keys(UNFLUSHED).map(|(_, entries)| entries).unwrap_or_default() {
         let Some(lv) = changed.iter().find(|lv| entry.key.ends_with(&old.id_of(lv))) else { continue };
         let record = Unflushed::read(&entry).unwrap_or_default();
         let value =

@@ -110,7 +110,7 @@ impl<'a> Record<'a> {
             return None;
         }
         let (client, stored) = self.cluster.as_mut()?;
-        let (_, entry) = client.get(&format!("{PAUSED}{}", stored.id), true).ok()?;
+        let (_, entry) = client.last_seen_key(&format!("{PAUSED}{}", stored.id)).ok()?;
         let entry = entry?;
         client.replace(&entry.key, None, entry.revision).ok()?;
         pause::sector(&entry.value, stored.revision)
@@ -119,7 +119,7 @@ impl<'a> Record<'a> {
     /// The map of the volume's changes, if no host has had the volume since that was stored.
     pub fn changes(&mut self) -> Option<Map> {
         let (client, stored) = self.cluster.as_mut()?;
-        Map::get(client, &stored.id, true).filter(|map| map.closed != 0 && map.closed == stored.revision)
+        Map::last_seen(client, &stored.id).filter(|map| map.closed != 0 && map.closed == stored.revision)
     }
 
     /// Calls `mend` for each recorded bad page of a leg, and takes those out of the record for which it returns true.
@@ -457,7 +457,7 @@ pub fn delete(vg: &Vg, lv: &Lv) {
     {
         let _ = stored.put(&mut client, None);
         let _ = Map::put(&mut client, &stored.id, None);
-        if let Ok((_, Some(pause))) = client.get(&format!("{PAUSED}{}", stored.id), true) {
+        if let Ok((_, Some(pause))) = client.last_seen_key(&format!("{PAUSED}{}", stored.id)) {
             let _ = client.replace(&pause.key, None, pause.revision);
         }
     }

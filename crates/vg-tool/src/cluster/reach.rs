@@ -82,8 +82,8 @@ impl Reached {
         let read = || {
             let mut client = Client::connect(None)?;
             let id = self.group.compact();
-            let (revision, entries) = client.keys(keys::REACH, false)?;
-            let (_, record) = client.get(&keys::group(id), true)?;
+            let (revision, entries) = client.current_keys(keys::REACH)?;
+            let (_, record) = client.last_seen_key(&keys::group(id))?;
             let record: Group = record.and_then(|entry| serde_json::from_str(&entry.value).ok()).unwrap_or_default();
             let status = client.status()?;
             let views = Views::all(&status, &entries, |_| Some(&record)).remove(id).unwrap_or_default();

@@ -34,7 +34,7 @@ impl Newest {
     pub fn read(vg: &Vg) -> Result<Self> {
         let key = keys::group(vg.id.compact());
         let mut client = Client::connect(None).map_err(|error| failed(&vg.name, &error))?;
-        let (_, entry) = client.get(&key, false).map_err(|error| failed(&vg.name, &error))?;
+        let (_, entry) = client.current_key(&key).map_err(|error| failed(&vg.name, &error))?;
         let Some(entry) = entry else { return Ok(Self { client, key, revision: 0, record: Group::default() }) };
         let record = serde_json::from_str(&entry.value).at(&key)?;
         Ok(Self { client, key, revision: entry.revision, record })

@@ -53,7 +53,7 @@ impl Written {
             return None;
         }
         let mut client = Client::connect(None).ok()?;
-        let stored = Map::get(&mut client, &id, false)?;
+        let stored = Map::current(&mut client, &id)?;
         let map = counters.add_to(stored)?;
         Some(Self { client, id, map })
     }

@@ -58,7 +58,7 @@ impl Tracker {
             return None;
         }
 
-        let valid = Map::get(client, &part.id, false);
+        let valid = Map::current(client, &part.id);
         let next = Map::new(mark, part.saved.bytes / 512);
         let tracker = Self { control, id: part.id.clone(), name: part.saved.source_volume().clone(), valid, next };
         let started = tracker.counters().start(&tracker.next);
@@ -111,7 +111,7 @@ pub fn written(context: &Context, id: &str) -> Option<Map> {
     let control = Control::open().ok()?;
     let map = {
         let mut cluster = context.cluster().ok()?;
-        Map::get(&mut cluster.client, id, false)?
+        Map::current(&mut cluster.client, id)?
     };
     counters(&control, id).add_to(map)
 }

@@ -16,7 +16,7 @@ use crate::context::Context;
 
 /// The record of each domain, by its name.
 pub fn all(cluster: &mut Cluster) -> anyhow::Result<BTreeMap<String, Backup>> {
-    let (_revision, entries) = cluster.client.keys(keys::BACKUPS, false)?;
+    let (_revision, entries) = cluster.client.current_keys(keys::BACKUPS)?;
     Ok(Backup::all(&entries))
 }
 

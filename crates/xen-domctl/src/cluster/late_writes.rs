@@ -37,7 +37,7 @@ pub fn wait_for_denials(cluster: &mut Cluster, record: &Record) -> Result<HashMa
     };
 
     loop {
-        let (revision, entries) = cluster.client.keys(keys::DENIALS, true)?;
+        let (revision, entries) = cluster.client.last_seen_keys(keys::DENIALS)?;
         let status = cluster.client.status()?;
         let is_stale = |id| record.copy(id).is_some_and(|copy| copy.state.is_stale());
         let needed = record.places().filter(|(id, _, exports)| !exports.is_empty() && !is_stale(*id));

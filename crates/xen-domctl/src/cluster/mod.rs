@@ -58,8 +58,7 @@ impl Cluster {
     /// # Errors
     /// The cluster has no majority.
     pub fn current_key(&mut self, key: &str) -> Result<Option<KeyEntry>, ClientError> {
-        let may_be_stale = false;
-        let (_revision, entry) = self.client.get(key, may_be_stale)?;
+        let (_revision, entry) = self.client.current_key(key)?;
         Ok(entry)
     }
 
@@ -68,8 +67,7 @@ impl Cluster {
     /// # Errors
     /// cluster-join does not answer.
     pub fn last_seen_key(&mut self, key: &str) -> Result<Option<KeyEntry>, ClientError> {
-        let may_be_stale = true;
-        let (_revision, entry) = self.client.get(key, may_be_stale)?;
+        let (_revision, entry) = self.client.last_seen_key(key)?;
         Ok(entry)
     }
 

@@ -68,7 +68,7 @@ impl Cluster {
     /// # Errors
     /// The cluster has no majority.
     pub fn records(&mut self) -> anyhow::Result<BTreeMap<String, Keyed<Registration>>> {
-        let (_, entries) = self.client.keys(keys::REGISTRY, false).map_err(|error| about(keys::REGISTRY, error))?;
+        let (_, entries) = self.client.current_keys(keys::REGISTRY).map_err(|error| about(keys::REGISTRY, error))?;
         let read = |entry: &KeyEntry| {
             let value = serde_json::from_str(&entry.value).with_context(|| entry.key.clone())?;
             let name = entry.key.strip_prefix(keys::REGISTRY).unwrap_or(&entry.key);
@@ -100,7 +100,7 @@ impl Cluster {
     /// # Errors
     /// The cluster has no majority.
     pub fn catch_up(&mut self) -> Result<(), ClientError> {
-        self.client.keys(keys::REGISTRY, false).map(drop)
+        self.client.current_keys(keys::REGISTRY).map(drop)
     }
 
     /// Writes the entry of `domain`, and checks that no other running domain uses its volumes or its UUID. `unknown`

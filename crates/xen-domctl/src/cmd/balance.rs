@@ -112,7 +112,7 @@ fn move_domain(cluster: &mut Cluster, Proposal { domain, from, to, .. }: &Propos
     order(cluster, domain, to, Some(from))?;
     let mut since = Instant::now();
     while since.elapsed() < START_TIMEOUT {
-        let (revision, _) = cluster.client.get(&keys::registry(domain), true)?;
+        let (revision, _) = cluster.client.last_seen_key(&keys::registry(domain))?;
         match cluster.holder(domain)? {
             Some(holder) if holder.node == *to => return Ok(()),
             Some(holder) if holder.offered_to.is_some() => since = Instant::now(),

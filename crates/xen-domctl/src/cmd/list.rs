@@ -146,7 +146,7 @@ pub fn entries(context: &Context) -> anyhow::Result<Vec<Entry>> {
     add_enrolled(&mut entries, &situation);
     add_saved(&mut entries, &situation);
 
-    let (_, registry) = cluster.client.keys(keys::REGISTRY, true)?;
+    let (_, registry) = cluster.client.last_seen_keys(keys::REGISTRY)?;
     for entry in entries.iter_mut().filter(|entry| entry.running.is_none()) {
         let key = keys::registry(&entry.name);
         let record = if entry.host.is_empty() { None } else { registry.binary_search_by(|it| it.key.cmp(&key)).ok() };

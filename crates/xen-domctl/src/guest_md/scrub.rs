@@ -47,7 +47,7 @@ pub fn unmended<'a>(cluster: &mut Cluster, bad: &[Bad<'a>], timeout: Duration) -
     let mut unmended = Vec::new();
     for (half, _) in bad {
         let key = format!("{}{}", keys::UNREADABLE, half.id);
-        while let (revision, Some(_)) = client.get(&key, false)? {
+        while let (revision, Some(_)) = client.current_key(&key)? {
             let Some(left) = until.checked_duration_since(Instant::now()) else {
                 unmended.push(*half);
                 break;

@@ -40,7 +40,7 @@ impl Cluster {
     /// The cluster has no majority.
     pub fn saved(&mut self, name: &str) -> anyhow::Result<Option<Keyed<Saved>>> {
         let key = keys::saved(name);
-        let (_, Some(entry)) = self.ask(|client| client.get(&key, false)).map_err(|error| about(&key, error))? else {
+        let (_, Some(entry)) = self.ask(|client| client.current_key(&key)).map_err(|error| about(&key, error))? else {
             return Ok(None);
         };
         let value = read(&entry)?;
@@ -59,7 +59,7 @@ impl Cluster {
 
     /// As [`Self::last_seen_saved`], for all saved domains, with their names.
     pub fn all_saved(&mut self) -> anyhow::Result<Vec<(String, Saved)>> {
-        let (_, entries) = self.client.keys(keys::SAVED, true).context(keys::SAVED)?;
+        let (_, entries) = self.client.last_seen_keys(keys::SAVED).context(keys::SAVED)?;
         let named = |entry: &KeyEntry| {
             let name = entry.key.strip_prefix(keys::SAVED).unwrap_or_default();
             let saved = read(entry)?;

@@ -44,7 +44,7 @@ impl Pause {
     pub fn book(self, client: &mut Client, name: &str) -> anyhow::Result<()> {
         let key = keys::outages(name);
         let from = self.ended.saturating_sub(self.length.as_secs() + 1);
-        while let (_, Some(entry)) = client.get(&key, false)? {
+        while let (_, Some(entry)) = client.current_key(&key)? {
             let ledger: Ledger = serde_json::from_str(&entry.value).with_context(|| key.clone())?;
             // A keeper counts this time already, for example because the guest's probe has failed.
             if ledger.open.is_some_and(|open| open.from <= from) {

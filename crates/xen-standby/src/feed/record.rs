@@ -54,7 +54,7 @@ impl Record {
 
 /// The longest pause that the domain is enrolled with now.
 pub fn max_pause(name: &str) -> anyhow::Result<Duration> {
-    let (_, entry) = Client::connect(None)?.get(&keys::domain(name), true)?;
+    let (_, entry) = Client::connect(None)?.last_seen_key(&keys::domain(name))?;
     let Some(entry) = entry else { return Ok(DEFAULT_MAX_PAUSE) };
     let enrolment: Enrolment = serde_json::from_str(&entry.value)?;
     Ok(enrolment.max_pause_ms.map_or(DEFAULT_MAX_PAUSE, Duration::from_millis))

@@ -56,34 +56,67 @@ impl Client {
         }
     }
 
-    /// The revision of the newest change of any key, and the key `key` if it exists. With `stale`, the answer is what
-    /// this host last saw, and needs no majority.
+    /// The revision of the newest change of any key, and the key `key` if it exists. This needs a majority.
     ///
     /// # Errors
     /// As [`Client::call`].
-    pub fn get(&mut self, key: &str, stale: bool) -> Result<(u64, Option<KeyEntry>), ClientError> {
-        match self.call(Request::Get { key: key.into(), stale }, Some(REPLY_TIMEOUT))? {
+    pub fn current_key(&mut self, key: &str) -> Result<(u64, Option<KeyEntry>), ClientError> {
+        self.entry(Request::Get { key: key.into(), stale: false })
+    }
+
+    /// As [`Client::current_key`], but the answer is what this host last saw, and needs no majority.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub fn last_seen_key(&mut self, key: &str) -> Result<(u64, Option<KeyEntry>), ClientError> {
+        self.entry(Request::Get { key: key.into(), stale: true })
+    }
+
+    fn entry(&mut self, request: Request) -> Result<(u64, Option<KeyEntry>), ClientError> {
+        match self.call(request, Some(REPLY_TIMEOUT))? {
             Value::Key { revision, entry } => Ok((revision, entry)),
             other => Err(self.unexpected(&other)),
         }
     }
 
-    /// Returns the current revision and all keys that begin with `prefix`, sorted. Pass the revision to
-    /// [`Client::watch`] to get the later changes.
+    /// Returns the current revision and all keys that begin with `prefix`, sorted. This needs a majority. Pass the
+    /// revision to [`Client::watch`] to get the later changes.
     ///
     /// # Errors
     /// As [`Client::call`].
-    pub fn keys(&mut self, prefix: &str, stale: bool) -> Result<(u64, Vec<KeyEntry>), ClientError> {
-        match self.call(Request::Keys { prefix: prefix.into(), stale }, Some(REPLY_TIMEOUT))? {
+    pub fn current_keys(&mut self, prefix: &str) -> Result<(u64, Vec<KeyEntry>), ClientError> {
+        self.entries(Request::Keys { prefix: prefix.into(), stale: false })
+    }
+
+    /// As [`Client::current_keys`], but the answer is what this host last saw, and needs no majority.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub fn last_seen_keys(&mut self, prefix: &str) -> Result<(u64, Vec<KeyEntry>), ClientError> {
+        self.entries(Request::Keys { prefix: prefix.into(), stale: true })
+    }
+
+    fn entries(&mut self, request: Request) -> Result<(u64, Vec<KeyEntry>), ClientError> {
+        match self.call(request, Some(REPLY_TIMEOUT))? {
             Value::Keys { revision, entries } => Ok((revision, entries)),
             other => Err(self.unexpected(&other)),
         }
     }
 
+    /// [`Client::last_seen_key`] with `stale`, else [`Client::current_key`].
+    pub fn get(&mut self, key: &str, stale: bool) -> Result<(u64, Option<KeyEntry>), ClientError> {
+        self.entry(Request::Get { key: key.into(), stale })
+    }
+
+    /// [`Client::last_seen_keys`] with `stale`, else [`Client::current_keys`].
+    pub fn keys(&mut self, prefix: &str, stale: bool) -> Result<(u64, Vec<KeyEntry>), ClientError> {
+        self.entries(Request::Keys { prefix: prefix.into(), stale })
+    }
+
     /// Waits for changes after revision `after` of keys that begin with `prefix`. Returns the revision for the next
     /// call, and the changes. Without a change within `deadline` the error is [`ClientError::Slow`].
     /// [`crate::ctl::ErrorKind::Gone`] means that some changes are not stored any more: start again with
-    /// [`Client::keys`].
+    /// [`Client::current_keys`].
     ///
     /// # Errors
     /// As [`Client::call`].

@@ -264,7 +264,7 @@ impl Entry {
     /// # Errors
     /// The cluster has no majority, or a later version has written a record that this one cannot read.
     pub fn get(client: &mut Client, domain: &str) -> Result<Option<Self>, String> {
-        let (_, entry) = client.get(&keys::copies(domain), false).map_err(|error| error.to_string())?;
+        let (_, entry) = client.current_key(&keys::copies(domain)).map_err(|error| error.to_string())?;
         entry.map(|entry| Self::read(&entry)).transpose()
     }
 
@@ -273,7 +273,7 @@ impl Entry {
     /// # Errors
     /// The cluster has no majority.
     pub fn all(client: &mut Client) -> Result<Vec<Self>, ClientError> {
-        let (_, entries) = client.keys(keys::COPIES, false)?;
+        let (_, entries) = client.current_keys(keys::COPIES)?;
         Ok(entries.iter().filter_map(|entry| Self::read(entry).ok()).collect())
     }
 
@@ -318,8 +318,8 @@ pub fn owner<'a>(entries: &'a [Entry], id: &str) -> Option<&'a Entry> {
 /// # Errors
 /// The cluster has no majority.
 pub fn entries(client: &mut Client) -> Result<(Vec<Entry>, Vec<String>), ClientError> {
-    let (_, mut entries) = client.keys(keys::COPIES, false)?;
-    let (_, mirrors) = client.keys(keys::MIRRORS, false)?;
+    let (_, mut entries) = client.current_keys(keys::COPIES)?;
+    let (_, mirrors) = client.current_keys(keys::MIRRORS)?;
     entries.extend(mirrors);
     Ok(with_legs(&entries))
 }

@@ -75,7 +75,7 @@ impl Denier {
     fn check(&mut self) -> Result<Option<BTreeMap<String, u64>>, ClientError> {
         let mut client = Client::connect(self.socket.as_deref())?;
         // This is a quorum read, so the status that is read next is up to date too.
-        let (_, entries) = client.keys(keys::DENIALS, false)?;
+        let (_, entries) = client.current_keys(keys::DENIALS)?;
         let status = client.status()?;
         let key = keys::denials(&status.node);
         let fenced_hosts = denials::due(&status);
@@ -89,7 +89,7 @@ impl Denier {
         let mut next = former.clone().unwrap_or_default();
         let mut wanted = Wanted { is_new: next.hosts != fenced_hosts || next.only.is_some(), ..Wanted::default() };
         if !fenced_hosts.is_empty() {
-            let (_, entries) = client.keys(keys::XEN, true)?;
+            let (_, entries) = client.last_seen_keys(keys::XEN)?;
             let (known, _broken) = Known::read(&status, &entries, &[]);
             wanted.hosts = known.owners;
             wanted.hosts.retain(|_, host| fenced_hosts.contains_key(host));

@@ -141,7 +141,7 @@ impl Watch {
         let mut client = Client::connect(socket)?;
         let mut groups = BTreeMap::new();
         self.unwritable.clear();
-        let (_, entries) = client.keys(keys::GROUPS, true)?;
+        let (_, entries) = client.last_seen_keys(keys::GROUPS)?;
         for entry in entries {
             let Group { size, behind, unwritable, .. } = serde_json::from_str(&entry.value).unwrap_or_default();
             self.unwritable.extend(unwritable);
@@ -156,7 +156,7 @@ impl Watch {
         }
 
         let key = keys::reach(&client.status()?.node);
-        let (_, entry) = client.get(&key, true)?;
+        let (_, entry) = client.last_seen_key(&key)?;
         let former: Reach = entry.as_ref().and_then(|it| serde_json::from_str(&it.value).ok()).unwrap_or_default();
         let mut reach = self.read(&groups, &former);
         if self.is_looking_for_new_disks(&reach, &former, &groups) {

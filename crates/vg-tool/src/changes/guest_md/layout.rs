@@ -73,7 +73,7 @@ fn check_removal(cluster: &mut Cluster, half: &Half, new: &Vg) -> Result<()> {
              To give the mirror up: xen-domctl copies --forget {domain}"
         )));
     }
-    match cluster.client.get(&keys::domain(domain), false).map_err(|error| failed(&error))? {
+    match cluster.client.current_key(&keys::domain(domain)).map_err(|error| failed(&error))? {
         (_, None) => Ok(()),
         (_, Some(_)) => Err(half
             .refusal("which is enrolled and would have no data left")

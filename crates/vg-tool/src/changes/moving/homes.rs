@@ -43,7 +43,7 @@ fn try_clear_home(client: &mut Client, id: &str, added: &BTreeSet<String>) -> Re
             entry.put(client, next)?;
         }
     }
-    let (_, mirrors) = client.keys(keys::MIRRORS, false)?;
+    let (_, mirrors) = client.current_keys(keys::MIRRORS)?;
     for mut stored in mirrors.iter().filter_map(|entry| Stored::read(entry)?.ok()) {
         let mut next = stored.mirror.clone();
         for leg in &mut next.legs {

@@ -185,7 +185,7 @@ fn wait_for_change(vg: &Vg) {
     let key = keys::group(vg.id.compact());
     let until = Instant::now() + POLL_INTERVAL;
     let watch = |mut client: Client| {
-        client.get(&key, true).and_then(|(revision, _)| client.watch(&key, revision, Some(POLL_INTERVAL)))
+        client.last_seen_key(&key).and_then(|(revision, _)| client.watch(&key, revision, Some(POLL_INTERVAL)))
     };
     if vg.is_clustered() {
         let watched = Client::connect(None).and_then(watch);

@@ -79,7 +79,7 @@ pub fn forget(opened: &mut Opened, old: &Vg) {
         return;
     }
     let Some(cluster) = &mut opened.cluster else { return };
-    let entries = cluster.client.keys(UNREADABLE, true).map(|(_, entries)| entries).unwrap_or_default();
+    let entries = cluster.client.last_seen_keys(UNREADABLE).map(|(_, entries)| entries).unwrap_or_default();
     for entry in entries.iter().filter(|entry| keys.contains(&entry.key)) {
         let _ = cluster.client.replace(&entry.key, None, entry.revision);
     }

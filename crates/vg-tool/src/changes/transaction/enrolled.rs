@@ -80,7 +80,7 @@ pub fn disks(vg: &Vg) -> Result<Vec<Disk>> {
     if !vg.is_clustered() {
         return Ok(disks);
     }
-    let (_, entries) = Client::connect(None).and_then(|mut client| client.keys(keys::DOMAIN, true)).at(&vg.name)?;
+    let (_, entries) = Client::connect(None).and_then(|mut client| client.last_seen_keys(keys::DOMAIN)).at(&vg.name)?;
     let prefix = format!("{}/", vg.name);
     for entry in entries {
         let Ok(enrolment) = serde_json::from_str::<Enrolment>(&entry.value) else { continue };

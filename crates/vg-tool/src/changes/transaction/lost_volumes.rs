@@ -32,7 +32,7 @@ fn record(session: &Session, vg: &Vg, before: &BTreeSet<String>, now: &BTreeSet<
     let mut lacks = newest.lacks().to_vec();
     if !before.is_subset(now) {
         let mut client = Client::connect(None).at(&vg.name)?;
-        let (_, enrolments) = client.keys(keys::DOMAIN, true).at(&vg.name)?;
+        let (_, enrolments) = client.last_seen_keys(keys::DOMAIN).at(&vg.name)?;
         for entry in enrolments {
             let volumes = serde_json::from_str::<Enrolment>(&entry.value).unwrap_or_default().volumes;
             for volume in volumes.into_iter().filter(|volume| before.contains(volume) && !now.contains(volume)) {

@@ -44,7 +44,7 @@ pub fn prepare(session: &Session, opened: &mut Opened) -> Result<()> {
         return Err(newest.refusal(&vg, &vote));
     }
     let domains = Entry::all(&mut cluster.client).at(name)?;
-    let (_, mirrors) = cluster.client.keys(keys::MIRRORS, false).at(name)?;
+    let (_, mirrors) = cluster.client.current_keys(keys::MIRRORS).at(name)?;
     let mirrors: Vec<_> = mirrors.iter().filter_map(|entry| Stored::read(entry)?.ok()).collect();
     let legs = mirrors.iter().flat_map(|stored| &stored.mirror.legs).map(|leg| &leg.copy);
     let copies: Vec<_> = domains.iter().flat_map(|entry| &entry.record.copies).chain(legs).collect();

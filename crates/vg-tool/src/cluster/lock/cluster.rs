@@ -211,7 +211,7 @@ impl Cluster {
     /// # Errors
     /// A saved domain uses a volume, or the cluster has no majority.
     pub fn check_unsaved(&mut self, vg: &Vg, lvs: &[&Lv]) -> Result<()> {
-        let (_, entries) = self.client.keys(SAVED, false).map_err(|error| Stop::failed(error.with_causes()))?;
+        let (_, entries) = self.client.current_keys(SAVED).map_err(|error| Stop::failed(error.with_causes()))?;
         for entry in entries {
             let volumes = serde_json::from_str::<Saved>(&entry.value).unwrap_or_default().volumes;
             if let Some(lv) = lvs.iter().find(|lv| volumes.contains(&vg.id_of(lv))) {
@@ -231,7 +231,7 @@ impl Cluster {
     /// # Errors
     /// The cluster has no majority.
     pub fn other_copies(&mut self, vg: &Vg, lv: &Lv) -> Result<Vec<String>> {
-        let (_, entries) = self.client.keys(keys::COPIES, false).map_err(|error| Stop::failed(error.with_causes()))?;
+        let (_, entries) = self.client.current_keys(keys::COPIES).map_err(|error| Stop::failed(error.with_causes()))?;
         let id = vg.id_of(lv);
         let mut others = Vec::new();
         for record in entries.iter().filter_map(|entry| Entry::read(entry).ok()).map(|entry| entry.record) {

@@ -59,7 +59,7 @@ impl Asked {
 fn await_deletion(key: &str, until: Instant) -> std::result::Result<bool, ClientError> {
     let mut client = Client::connect(None)?;
     while Instant::now() < until {
-        let (revision, Some(_)) = client.get(key, false)? else { return Ok(true) };
+        let (revision, Some(_)) = client.current_key(key)? else { return Ok(true) };
         client.watch(key, revision, Some(until.saturating_duration_since(Instant::now())))?;
     }
     Ok(false)

@@ -39,7 +39,7 @@ pub fn mark_copies_stale(session: &Session, vg: &Vg, blank: &[usize], is_test: b
             next.ok_or_else(|| no_copy_left(&name, &format!("vg-tool lvchange -aey --accept-stale REASON {name}")))?;
         mirrors.push((name, stored, next));
     }
-    let (_, guests) = client.keys(keys::COPIES, false).at(&vg.name)?;
+    let (_, guests) = client.current_keys(keys::COPIES).at(&vg.name)?;
     for key in guests {
         let entry = Entry::read(&key).at(&vg.name)?;
         let name = format!("domain {}", entry.domain);
