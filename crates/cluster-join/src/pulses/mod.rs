@@ -110,7 +110,7 @@ fn publish(socket: &Path, troubles: &BTreeMap<String, Trouble>) -> anyhow::Resul
     let record = Daemons { boot: own.boot.clone(), troubles: troubles.clone() };
     let value = if troubles.is_empty() { None } else { Some(serde_json::to_string(&record)?) };
     let key = keys::daemons(&status.node);
-    let (_, stored) = client.get(&key, true)?;
+    let (_, stored) = client.last_seen_key(&key)?;
     if stored.as_ref().map(|entry| &entry.value) != value.as_ref() {
         client.replace(&key, value, stored.map_or(0, |entry| entry.revision))?;
     }

@@ -61,7 +61,7 @@ impl Records {
         let views = Views::all(&status, &entries, |_| None);
         let views_of_nodes = Views::all(&status, &of_nodes, |_| None);
 
-        let (_, machines) = client.keys(keys::MACHINES, true)?;
+        let (_, machines) = client.last_seen_keys(keys::MACHINES)?;
         let fences = client.fences()?;
         Ok(Self { status, locks, fences, former, views, views_of_nodes, entries, machines, domains, mirrors })
     }

@@ -45,13 +45,6 @@ impl Disk {
         Self::open_with(path, File::options().read(true).write(true), OFlag::O_EXCL)
     }
 
-    /// # Errors
-    /// As open(2). With `exclusive`, `EBUSY`: the device is mounted, or the kernel uses it.
-    pub fn open(path: &Path, write: bool, exclusive: bool) -> io::Result<Self> {
-        let flags = if exclusive { OFlag::O_EXCL } else { OFlag::empty() };
-        Self::open_with(path, File::options().read(true).write(write), flags)
-    }
-
     fn open_with(path: &Path, options: &mut OpenOptions, flags: OFlag) -> io::Result<Self> {
         let flags = flags | OFlag::O_DIRECT | OFlag::O_CLOEXEC;
         let file = options.custom_flags(flags.bits()).open(path)?;

@@ -103,16 +103,6 @@ impl Client {
         }
     }
 
-    /// [`Client::last_seen_key`] with `stale`, else [`Client::current_key`].
-    pub fn get(&mut self, key: &str, stale: bool) -> Result<(u64, Option<KeyEntry>), ClientError> {
-        self.entry(Request::Get { key: key.into(), stale })
-    }
-
-    /// [`Client::last_seen_keys`] with `stale`, else [`Client::current_keys`].
-    pub fn keys(&mut self, prefix: &str, stale: bool) -> Result<(u64, Vec<KeyEntry>), ClientError> {
-        self.entries(Request::Keys { prefix: prefix.into(), stale })
-    }
-
     /// Waits for changes after revision `after` of keys that begin with `prefix`. Returns the revision for the next
     /// call, and the changes. Without a change within `deadline` the error is [`ClientError::Slow`].
     /// [`crate::ctl::ErrorKind::Gone`] means that some changes are not stored any more: start again with
