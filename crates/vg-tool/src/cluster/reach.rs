@@ -63,7 +63,7 @@ impl Reached {
     /// Notes that writes to these disks have failed. A disk that can still be read is faulty, but counts as in reach.
     pub fn note_failed(&mut self, disks: &[Id]) {
         let is_readable = |device: &Device| {
-            let start = Disk::open(&device.path, false, false).and_then(|disk| disk.read(0, START));
+            let start = Disk::open_to_read(&device.path).and_then(|disk| disk.read(0, START));
             start.is_ok_and(|start| !start.is_empty())
         };
         for id in disks {
@@ -82,8 +82,8 @@ impl Reached {
         let read = || {
             let mut client = Client::connect(None)?;
             let id = self.group.compact();
-            let (revision, entries) = client.keys(keys::REACH, false)?;
-            let (_, record) = client.get(&keys::group(id), true)?;
+            let (revision, entries) = client.current_keys(keys::REACH)?;
+            let (_, record) = client.last_seen_key(&keys::group(id))?;
             let record: Group = record.and_then(|entry| serde_json::from_str(&entry.value).ok()).unwrap_or_default();
             let status = client.status()?;
             let views = Views::all(&status, &entries, |_| Some(&record)).remove(id).unwrap_or_default();
