@@ -14,13 +14,6 @@ own_scripts
 durations
 END
 
-# Each of Xen's scripts opens this file first.
-script_log=/var/log/xen/xen-hotplug.log
-forgets_scripts() { on node1 "rm -f $script_log"; }
-no_script_has_run() {
-    on node1 "[ ! -e $script_log ]" || fail "a script has run. If Debian has changed it, see crates/xen-host/src/hotplug/scripts.rs"
-}
-
 # a_guest NAME [LINE...]: its file. The guest only waits for a root file system.
 a_guest() {
     guest=$1
@@ -62,14 +55,13 @@ END
 same_result() {
     on node1 'ip link add jumbo type bridge && ip link set jumbo mtu 9000 up'
     a_guest two "$disks" "vif = [ 'bridge=jumbo', 'bridge=xenbr0,mtu=1400' ]"
-    forgets_scripts
     on node1 'xen-domctl create /etc/xen/two.cfg && xl pause two && xen-domctl show two --file >/run/shown.cfg'
     ours=$(devices two)
     on node1 'xen-domctl destroy two && ! ls /sys/class/net | grep vif'
-    no_script_has_run
+    no_hotplug_script_has_run node1
 
     on node1 'vg-tool vgchange -aey vg && xl create -p /run/shown.cfg'
-    on node1 "[ -e $script_log ]" || fail 'plain xl has run no script'
+    on node1 "[ -e $hotplug_log ]" || fail 'plain xl has run no script'
     equal 'the devices' "$ours" "$(devices two)"
     equal 'connected devices' "$(echo "$ours" | grep -c connected)" 4
     on node1 'xl destroy two && vg-tool vgchange -an vg'
@@ -177,10 +169,13 @@ measures() {
     ours=$(cut -d ' ' -f 1 "$tmp/ours" | median | awk -v bare="$bare" '{ print $1 - bare }')
     whole=$(cut -d ' ' -f 2 "$tmp/ours" | median)
     on node1 'vg-tool vgchange -aey vg' >&2
+    plain_began=$(date +%s)
     plain=$(plain_start web | awk -v bare="$bare" '{ print $1 - bare }')
+    [ -n "$plain" ] || [ $(($(date +%s) - plain_began)) -ge 40 ] || fail 'plain xl has failed, and not for want of time'
     # The programs of a script that xl has killed may still have a volume open.
     await node1 60 'vg-tool vgchange -an vg' >&2
     echo "$1: xl without devices $bare s; attaching $ours s, with plain xl ${plain:-over 40} s; our whole start $whole s" >>"$tmp/table"
+    holds "$ours > 0"
 }
 holds() { awk "BEGIN { exit !($1) }" || fail "not true: $1. $(cat "$tmp/table")"; }
 
@@ -197,8 +192,8 @@ durations() {
         [ $count != 4 ] || beside_few=$ours
     done
     cat "$tmp/table"
-    # Two runs of the same start differ by up to a third.
-    holds "$ours < $beside_few * 1.5"
+    # The margin is the noise of a whole start, of which these figures are differences.
+    holds "$ours < $beside_few + ($bare + $beside_few) / 4"
 }
 
 run_steps

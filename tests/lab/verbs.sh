@@ -66,6 +66,7 @@ has_disks node2 www 3 || fail 'a disk is missing'
 equal 'the cluster' "$(on node2 'xm list --cluster --json' | jq -r '"\(.name) \(.host) \(.kept)"')" 'www node2 up'
 equal 'current copies' "$(copies node2 www)" 'vg/m0 vg/m1 '
 on node2 'xm block-detach www xvdb && ! dmsetup ls | grep vg-data'
+for host in node1 node2; do no_hotplug_script_has_run $host; done
 
 echo 'a save is called off; when the guest reboots without the process of xl, xen-keeper builds it again'
 on node2 'xm save www /var/tmp/www.xen 2>/run/refused & until [ -s /var/tmp/www.xen.www.part ]; do sleep 0.2; done

@@ -207,6 +207,13 @@ END
     done
 }
 
+# Each of Xen's hotplug scripts opens this file first.
+hotplug_log=/var/log/xen/xen-hotplug.log
+no_hotplug_script_has_run() {
+    on "$1" "[ ! -e $hotplug_log ]" ||
+        fail "a hotplug script has run on $1. If Debian has changed it, see crates/xen-host/src/hotplug/scripts.rs"
+}
+
 # last NODE NAME: the last record that the guest has reported there as durable.
 last() { on "$1" "cat /var/log/xen/console/guest-$2*.log | sed -n 's/.*record \([0-9]*\) .*/\1/p' | tail -n 1"; }
 passes() { [ "$(last "$1" "$2")" -ge "$3" ]; }

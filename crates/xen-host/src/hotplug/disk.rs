@@ -1,20 +1,27 @@
 //! The work of the script `block`: it makes sure that nobody else uses a disk, and names its device to the back end.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use nines_sys::dm::{By, Control};
+use nix::fcntl::{Flock, FlockArg};
 use nix::sys::stat::{major, minor};
 
 use super::Outcome;
 use crate::xenstore::{self, Writes};
 
+/// The script's lock. Its holder removes the file to release it (`locking.sh`).
+const LOCK_FOLDER: &str = "/var/run/xen-hotplug";
+const LOCK_FILE: &str = "/var/run/xen-hotplug/block";
+
 /// The script searches the mounts and the other guests for the device. Each of those would have it open, so an unused
 /// volume needs no search.
 pub fn add(back_end: &str) -> anyhow::Result<Outcome> {
     let disk = target_of(back_end)?;
+    let _lock = keep_scripts_out().context(LOCK_FILE)?;
     if !is_unused_volume(&disk)? {
         return Ok(Outcome::LeftToScript);
     }
@@ -40,6 +47,19 @@ pub fn connect_disk(writes: &mut Writes, back_end: &str, disk: &Path) -> anyhow:
     Ok(())
 }
 
+/// A script that is searching could give the same disk away a moment later. Our own calls share the lock.
+fn keep_scripts_out() -> io::Result<Flock<File>> {
+    fs::create_dir_all(LOCK_FOLDER)?;
+    loop {
+        let file = File::options().append(true).create(true).open(LOCK_FILE)?;
+        let lock = Flock::lock(file, FlockArg::LockShared).map_err(|(_, errno)| errno)?;
+        let is_removed = lock.metadata()?.nlink() == 0;
+        if !is_removed {
+            return Ok(lock);
+        }
+    }
+}
+
 fn target_of(back_end: &str) -> anyhow::Result<PathBuf> {
     let line = xenstore::run("read", &[format!("{back_end}/params")])?;
     Ok(line.trim_end_matches('\n').into())
@@ -51,7 +71,7 @@ fn device_number(path: &Path) -> Option<u64> {
     status.file_type().is_block_device().then(|| status.rdev())
 }
 
-/// Other disks need the script's lock. Only a volume is claimed in the cluster, which keeps two simultaneous starts apart.
+/// Other disks need the lock for themselves. Only a volume is claimed in the cluster, which keeps two simultaneous starts apart.
 fn is_unused_volume(disk: &Path) -> anyhow::Result<bool> {
     let Some(device) = device_number(disk) else { return Ok(false) };
     let uuid_file = format!("/sys/dev/block/{}:{}/dm/uuid", major(device), minor(device));

@@ -24,10 +24,13 @@ use crate::notes::RunDir;
 
 /// The variable that names the prelude. bash ignores it if there is no such file.
 pub const PRELUDE_VARIABLE: &str = "BASH_ENV";
-/// The first argument of `xen-domctl` in [`PRELUDE`].
+/// May name one more file of commands, which runs first for as long as it exists.
+pub const EXTRA_VARIABLE: &str = "XEN_DOMCTL_PRELUDE";
+/// The first argument of `xen-domctl` in the prelude.
 pub const VERB: &str = "hotplug";
 /// libxl names the script that it runs in `$script`. So one of Xen's is left alone if an administrator's script calls it.
-pub const PRELUDE: &str = r#"case $0 in /etc/xen/scripts/block | /etc/xen/scripts/vif-bridge)
+const PRELUDE: &str = r#"[ ! -e "${XEN_DOMCTL_PRELUDE-}" ] || . "$XEN_DOMCTL_PRELUDE"
+case $0 in /etc/xen/scripts/block | /etc/xen/scripts/vif-bridge)
     [ "$0" = "${script-}" ] && xen-domctl hotplug "$0" "$1" && exit 0 ;;
 esac
 "#;

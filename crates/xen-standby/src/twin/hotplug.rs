@@ -9,7 +9,7 @@ use std::process::Command;
 
 use anyhow::Context;
 use xen_host::blkfront::queues::Queues;
-use xen_host::hotplug::{PRELUDE, PRELUDE_VARIABLE, connect_disk};
+use xen_host::hotplug::{EXTRA_VARIABLE, connect_disk, provide_prelude};
 use xen_host::notes::{RunDir, remove};
 use xen_host::xenstore::{self, Writes};
 
@@ -36,14 +36,15 @@ struct WaitingDisk {
 impl Hotplug {
     /// Writes the file that makes bash skip the script.
     pub fn defer(run: &RunDir, name: &str) -> anyhow::Result<Self> {
+        provide_prelude(run)?;
         let prelude = xen_host::standby::hotplug_file(run, name);
-        fs::write(&prelude, [TWIN_PRELUDE, PRELUDE].concat()).with_context(|| prelude.display().to_string())?;
+        fs::write(&prelude, TWIN_PRELUDE).with_context(|| prelude.display().to_string())?;
         Ok(Self { prelude, disks: Vec::new() })
     }
 
     /// Makes the hotplug scripts of this xl use that file.
     pub fn apply_to(&self, xl: &mut Command) {
-        xl.env(PRELUDE_VARIABLE, &self.prelude);
+        xl.env(EXTRA_VARIABLE, &self.prelude);
     }
 
     /// Reads what xl has made for the domain with this `id`.
@@ -60,7 +61,7 @@ impl Hotplug {
         !self.disks.is_empty()
     }
 
-    /// Does the script's work. After a reboot of the guest the script runs as usual.
+    /// Does the script's work. After a reboot of the guest its disks are attached as usual.
     pub fn connect(&self) -> anyhow::Result<()> {
         remove(&self.prelude)?;
         let mut writes = Writes::default();
