@@ -318,7 +318,7 @@ impl<'a> Twin<'a> {
         if !self.hotplug.has_disks() {
             self.build()?;
         }
-        let volumes = standby::disks(&self.domain)?.into_iter().map(|path| Disk::open_to_write(path));
+        let volumes = standby::disks(&self.domain)?.into_iter().map(Disk::open_to_write);
         let volumes = volumes.collect::<io::Result<Vec<_>>>()?;
         journal::replay(&self.last.writes, &volumes).context("cannot replay the guest's last writes")?;
         drop(volumes);
