@@ -2,6 +2,7 @@
 //! lab's block test uses the seed to recompute what it has written to a disk.
 
 /// Returns the next number of the generator splitmix64. `state` is the seed at first.
+#[inline]
 pub fn splitmix64(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut z = *state;
