@@ -3,6 +3,9 @@
 //!
 //! A member has a lease, which the leader keeps renewing. When the lease ends, the host feeds its watchdog for a
 //! further time, the grace (`quorum_grace` in cluster.conf). Then the watchdog's timeout passes.
+//!
+//! That is the *long* bound. A host whose NICs have filters that close by themselves gets the *short* bound, which lacks
+//! the watchdog's timeout.
 
 use std::time::Duration;
 
@@ -13,7 +16,12 @@ use crate::Conf;
 pub const DECIDE_TIME: Duration = Duration::from_millis(1000);
 /// The longest time from the watchdog's timeout until the machine writes nothing more.
 const RESET_TIME: Duration = Duration::from_millis(1000);
-/// The largest error of a clock, in parts per million.
+/// The part of the short bound that follows the filters' deadline. It is for frames that are queued already, and for
+/// [`FILTER_LATENESS`].
+const QUEUE_TIME: Duration = Duration::from_millis(1000);
+/// By how much the filters may close late, because a time daemon slows the only clock that they can read.
+pub const FILTER_LATENESS: Duration = Duration::from_millis(700);
+/// The largest error of a clock that no time daemon corrects, in parts per million.
 const DRIFT_PPM: u32 = 1000;
 /// If both nodes of a pair want to fence each other, the node with the higher id waits this long, so that one survives.
 pub const HEAD_START: Duration = Duration::from_secs(5);
@@ -92,5 +100,25 @@ impl Bound {
     #[must_use]
     pub fn after_election(&self) -> Duration {
         self.after_lease() + self.lease + self.lease * DRIFT_PPM / 1_000_000
+    }
+
+    /// How long after the end of its lease a host's filters close. That is also when it begins to seal itself. Without
+    /// the minimum, each election would interrupt the guests of a cluster that has no grace.
+    #[must_use]
+    pub fn until_filters_close(&self) -> Duration {
+        self.grace.max(self.watchdog / 2)
+    }
+
+    /// As [`Self::after_lease`], for the time until nothing leaves a host whose filters are in place.
+    #[must_use]
+    pub fn short_after_lease(&self) -> Duration {
+        let sum = self.lease + self.until_filters_close() + QUEUE_TIME;
+        sum + sum * DRIFT_PPM / 1_000_000
+    }
+
+    /// As [`Self::after_election`], for such a host.
+    #[must_use]
+    pub fn short_after_election(&self) -> Duration {
+        self.short_after_lease() + self.lease + self.lease * DRIFT_PPM / 1_000_000
     }
 }

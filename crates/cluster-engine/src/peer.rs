@@ -120,6 +120,12 @@ impl Hello {
         Ok(hello)
     }
 
+    /// Whether the sender reads [`Peer::LastSupport`]. 0.6.0 would log it as malformed.
+    #[must_use]
+    pub fn reads_last_support(&self) -> bool {
+        major_and_minor(&self.version).is_some_and(|release| release >= (0, 7))
+    }
+
     /// Whether the sender of the greeting `theirs` has dropped this node: its configuration lacks this node, and
     /// according to its log this node's vote is not needed.
     #[must_use]
@@ -236,6 +242,8 @@ pub enum Peer {
     Log { end: LogEnd, has_leader: bool },
     /// The sender has waited this long for its disk.
     Stalled { ms: u64 },
+    /// To the leader of `term`: the sender has not echoed to a leader of another term, or led, for this long.
+    LastSupport { term: u64, ago_ms: u64 },
 }
 
 const PING: u8 = 0;
@@ -245,6 +253,7 @@ const CONFIGURATION: u8 = 16;
 const LOG_QUERY: u8 = 17;
 const LOG: u8 = 18;
 const STALLED: u8 = 19;
+const LAST_SUPPORT: u8 = 20;
 
 fn number(bytes: &[u8]) -> anyhow::Result<u64> {
     Ok(u64::from_le_bytes(bytes.try_into().context("malformed message: a number has the wrong length")?))
@@ -299,6 +308,9 @@ impl Peer {
             }
             Self::Configuration(text) => [&[CONFIGURATION], text.as_bytes()].concat(),
             Self::Stalled { ms } => [&[STALLED][..], &ms.to_le_bytes()].concat(),
+            Self::LastSupport { term, ago_ms } => {
+                [&[LAST_SUPPORT][..], &term.to_le_bytes(), &ago_ms.to_le_bytes()].concat()
+            }
             Self::LogQuery => vec![LOG_QUERY],
             Self::Log { end, has_leader } => {
                 [&[LOG][..], &end.term.to_le_bytes(), &end.index.to_le_bytes(), &[u8::from(*has_leader)]].concat()
@@ -340,6 +352,9 @@ impl Peer {
                 ))
             }
             STALLED => Ok(Self::Stalled { ms: number(body)? }),
+            LAST_SUPPORT if body.len() == 16 => {
+                Ok(Self::LastSupport { term: number(&body[..8])?, ago_ms: number(&body[8..])? })
+            }
             LOG_QUERY if body.is_empty() => Ok(Self::LogQuery),
             LOG if body.len() == 17 && body[16] <= 1 => Ok(Self::Log {
                 end: LogEnd { term: number(&body[..8])?, index: number(&body[8..16])? },
@@ -454,6 +469,7 @@ mod tests {
             Peer::Raft(Box::new(append(5, 3))),
             Peer::Configuration("<cluster/>".into()),
             Peer::Stalled { ms: 7 },
+            Peer::LastSupport { term: 3, ago_ms: 1200 },
         ]) {
             assert_eq!(decode(&message.encode().unwrap()).unwrap(), message);
         }

@@ -87,3 +87,20 @@ fn a_stall_and_what_a_node_understands_have_their_golden_bytes() {
     let hello = former.lines().next().unwrap().replacen('{', &format!("{{{of_hello},"), 1);
     assert!(Hello::decode(hello.as_bytes()).unwrap().hears_stalls);
 }
+
+/// The lines are a voter's report to a new leader, calls in the log, and what a member in a snapshot gains.
+#[test]
+fn the_short_bound_has_its_golden_bytes() {
+    let text = String::from_utf8(golden("bounds.txt")).unwrap();
+    let [message, calls, of_member] = text.lines().collect::<Vec<_>>()[..] else { panic!("three lines") };
+    let bytes = Peer::LastSupport { term: 3, ago_ms: 0x0102_0304_0506_0708 }.encode().unwrap();
+    assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat(), message);
+    assert!((0..bytes.len()).all(|end| Peer::decode(&bytes[..end], NodeId(1), NodeId(2)).is_err()));
+    assert_eq!(serde_json::to_string(&serde_json::from_str::<Vec<Op>>(calls).unwrap()).unwrap(), calls);
+
+    let former = String::from_utf8(decode_snapshot(&golden("snapshot")).unwrap().get_data().into()).unwrap();
+    let bytes = former.replace(r#""restarts":true"#, &format!(r#""restarts":true,{of_member}"#));
+    let state = State::decode(bytes.as_bytes()).unwrap();
+    assert!(state.members[&NodeId(2)].has_short_bound() && !state.members[&NodeId(1)].has_short_bound());
+    assert_eq!(String::from_utf8(state.encode().unwrap()).unwrap(), bytes);
+}

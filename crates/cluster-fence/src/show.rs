@@ -99,6 +99,8 @@ mod tests {
             node: "xen2".into(),
             methods: vec!["1: ipmi (fence_ipmilan)".into()],
             bound: Some(9),
+            short_bound: None,
+            why_long: None,
             armed: true,
             held: false,
             tested: Some(FenceTested { time: 0, good: false, really: false, what: "a\tb".into() }),

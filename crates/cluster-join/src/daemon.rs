@@ -24,6 +24,7 @@ use crate::clock::Clock;
 use crate::conffile::ConfFile;
 use crate::control::{ClientEvent, Control};
 use crate::count::Counters;
+use crate::deadline::Filters;
 use crate::disk::Disk;
 use crate::ending;
 use crate::net::{Net, Place, Times, Waker, Wakeup};
@@ -116,6 +117,7 @@ pub struct Daemon {
     pub armed: Option<Result<(), String>>,
     /// Runs the program that seals this host, which means that it blocks its network traffic.
     pub hook: Hook,
+    pub filters: Filters,
     /// Reports what is in use on this host although only a member may use it. See [`crate::leftovers`].
     pub leftovers: Receiver<Vec<String>>,
     /// Reports the programs that still use locks of the previous run.
@@ -140,6 +142,7 @@ impl Sources for Daemon {
             events.push(Event::Fenced { number, end });
         }
         events.extend(self.hook.ended().map(Event::Sealed));
+        events.extend(self.filters.inspected().map(Event::Inspected));
         Arrived { writes, events, calls: std::mem::take(&mut self.client_events) }
     }
 

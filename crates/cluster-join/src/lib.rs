@@ -10,6 +10,7 @@ mod conffile;
 pub mod control;
 pub mod count;
 mod daemon;
+mod deadline;
 mod disk;
 mod ending;
 mod files;

@@ -81,13 +81,14 @@ impl Daemon {
                 Action::Fence(job) => self.agents.start(job),
                 Action::Watchdog(order) => self.watchdog(order),
                 Action::Seal(call) => self.hook.start(call),
+                Action::Deadline(order) => self.filters.carry_out(order, self.clock)?,
                 Action::Reset(reset) => self.writer.begin(Job::Reset(reset)),
                 Action::Configuration { version, text } => self.file.store(version, text),
                 Action::Find(text) => self.file.find(text),
                 Action::Wire(nodes) => self.next_session_nodes = Some(nodes),
                 Action::Stop => self.stop = true,
                 Action::Exit(why) => {
-                    if self.engine.is_sealed()
+                    if self.engine.may_count_as_fenced()
                         && let Some(guard) = self.watchdog.take()
                     {
                         guard.fire();

@@ -30,6 +30,7 @@ use crate::conffile::ConfFile;
 use crate::control::Control;
 use crate::count::Counters;
 use crate::daemon::Daemon;
+use crate::deadline::Filters;
 use crate::disk::Disk;
 use crate::files::Files;
 use crate::holders;
@@ -213,6 +214,7 @@ impl Daemon {
         if hook.may_have_sealed() {
             engine.found_sealed();
         }
+        let filters = Filters::start(args.seal.clone(), &args.socket, realtime, Arc::clone(&waker))?;
         let former = if survived.is_empty() { Vec::new() } else { former };
         engine.set_former_programs(survived);
 
@@ -259,6 +261,7 @@ impl Daemon {
             armed: None,
             client_events: Vec::new(),
             hook,
+            filters,
             leftovers,
             survivors,
             abandoned,

@@ -156,7 +156,10 @@ fn failover(conf: &Conf) -> String {
     if has_third && let Some(bound) = Bound::of(conf) {
         let seconds = (conf.token + bound.after_lease()).as_secs();
         let who = if has_devices { format!("{by_device}, or else") } else { "a lost host is".to_owned() };
-        return format!("Failover is automatic: {who} fenced by its watchdog within {seconds} s.");
+        let short = (conf.token + bound.short_after_lease().max(conf.fence_daemon.post_fail_delay)).as_secs();
+        let sooner =
+            if short < seconds { format!(", and within {short} s if it can seal itself") } else { String::new() };
+        return format!("Failover is automatic: {who} fenced by its watchdog within {seconds} s{sooner}.");
     }
 
     let without_outlet: Vec<&str> =

@@ -122,7 +122,16 @@ fn layout(conf: &Conf, now: &Fences) -> Layout {
         let same = now.nodes.iter().find(|it| it.node == node.name && it.methods == methods);
         let bound = cluster_conf::Bound::of(conf).map(|bound| bound.after_lease().as_secs());
         let tested = same.and_then(|same| same.tested.clone());
-        FenceNode { node: node.name.clone(), methods, bound, armed: false, held: false, tested }
+        FenceNode {
+            node: node.name.clone(),
+            methods,
+            bound,
+            short_bound: None,
+            why_long: None,
+            armed: false,
+            held: false,
+            tested,
+        }
     };
     Layout {
         voters: conf.voters().into_iter().map(|id| conf.name_of(id)).collect(),

@@ -2,6 +2,7 @@
 //! `unsafe`, so a reviewer finds all of it here.
 
 pub mod blk;
+pub mod bpf;
 pub mod child;
 pub mod disk;
 pub mod dm;
@@ -14,6 +15,7 @@ pub mod packet;
 pub mod poll;
 pub mod proc;
 pub mod sandbox;
+pub mod tc;
 pub mod tcp;
 pub mod term;
 pub mod watchdog;

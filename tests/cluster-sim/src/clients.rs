@@ -75,7 +75,7 @@ impl World {
     }
 
     fn ask(&mut self, id: u64) {
-        let resource = format!("r{}", self.random.below(RESOURCES));
+        let resource = format!("{}{}", self.plan.lock_prefix(), self.random.below(RESOURCES));
         let mode = self.random.pick(&[Mode::Ex, Mode::Ex, Mode::Pr, Mode::Pw, Mode::Cr, Mode::Cw, Mode::Nl]);
         let sticky = self.random.one_in(3);
         let wait_ms = self.random.pick(&[None, Some(0), Some(500), Some(5000)]);

@@ -11,6 +11,7 @@ use crate::check::Fencing;
 use crate::check::{Consensus, Membership, Truth};
 
 use crate::clock::{MS, SECOND};
+use crate::filters::Filters;
 use crate::hold_up::HoldUp;
 use crate::host::{ClientState, Daemon, Host};
 use crate::kept::Kept;
@@ -203,6 +204,7 @@ impl World {
         host.on = false;
         host.watchdog = None;
         host.seal = Seal::default();
+        host.filters = Filters::default();
         host.kept = Kept::default();
         host.programs.clear();
         host.session_calls.clear();
@@ -346,6 +348,7 @@ impl World {
                 Err(error) => return self.engine_works(id, Err(error)),
             };
             self.observe(id);
+            self.check_succession(id);
             let actions = self.host(id).daemon.as_mut().map(|daemon| daemon.engine.take_actions()).unwrap_or_default();
             if write.is_some() && self.faults.crash && self.random.one_in(400) {
                 // The crash comes either before or after the messages of this turn are sent.
@@ -449,7 +452,8 @@ impl World {
         let verdict = check.membership.m7_removed_stays_out(engine.state());
         check.record(verdict);
         let changed = changes != check.membership.changes();
-        let alive = |node: NodeId, boot: u64| hosts.iter().any(|host| host.id == node.0 && host.is_alive(boot));
+        let time = self.time;
+        let alive = |node: NodeId, boot: u64| hosts.iter().any(|host| host.id == node.0 && host.is_alive(boot, time));
         let unclean = |host: &&Host| !host.leftovers.is_empty();
         let clean = |node: NodeId, boot: &str| {
             hosts.iter().filter(unclean).all(|host| host.id != node.0 || format!("boot{}", host.boot) != boot)
@@ -492,6 +496,7 @@ impl World {
                 Action::Fence(job) => self.agents(id, job),
                 Action::Watchdog(order) => self.watchdog_order(id, order),
                 Action::Seal(call) => self.call_hook(id, call.verb),
+                Action::Deadline(order) => self.deadline_order(id, &order),
                 Action::Reset(_) => {}
                 Action::Configuration { version, text } => self.configure(id, version, text),
                 // Simulated nodes have no addresses to look up.

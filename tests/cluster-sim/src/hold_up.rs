@@ -39,7 +39,7 @@ impl Point {
             Self::BetweenReads | Self::AfterReads => false,
             Self::BeforeSend => matches!(action, Action::Send { .. }),
             Self::BeforeAnswer => matches!(action, Action::Answer { .. }),
-            Self::BeforeWatchdogOrder => matches!(action, Action::Watchdog(_)),
+            Self::BeforeWatchdogOrder => matches!(action, Action::Watchdog(_) | Action::Deadline(_)),
             Self::BeforeHookCall => matches!(action, Action::Seal(_)),
             Self::BeforeFencing => matches!(action, Action::Fence(_)),
         }

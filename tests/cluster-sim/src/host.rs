@@ -8,6 +8,7 @@ use nines_proto::ctl::Mode;
 
 use crate::clock::Clock;
 use crate::disk::Disk;
+use crate::filters::Filters;
 use crate::hold_up::HoldUp;
 use crate::kept::Kept;
 use crate::programs::Program;
@@ -51,6 +52,7 @@ pub struct Host {
     pub orphans_until: u64,
     pub watchdog: Option<Watchdog>,
     pub seal: Seal,
+    pub filters: Filters,
     /// The storage switch lets this host write to the disks.
     pub port_open: bool,
     /// The host's port at the storage switch has been open at some time in this boot.
@@ -71,8 +73,13 @@ pub struct Host {
 
 impl Host {
     /// Whether the host runs in this boot, and can reach the storage.
-    pub fn is_alive(&self, boot: u64) -> bool {
-        self.on && self.boot == boot && !self.seal.is_whole
+    pub fn is_alive(&self, boot: u64, time: u64) -> bool {
+        self.on && self.boot == boot && !self.is_cut_off(time)
+    }
+
+    /// Whether only the cluster's messages leave the host and reach it, whatever its programs do.
+    pub fn is_cut_off(&self, time: u64) -> bool {
+        self.seal.is_whole || self.filters.are_closed(time)
     }
 
     /// Returns the number of a new connection to the daemon.

@@ -16,6 +16,7 @@ mod daemon;
 mod disk;
 mod domains;
 mod faults;
+mod filters;
 mod heal;
 mod hold_up;
 mod host;

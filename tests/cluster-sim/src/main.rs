@@ -90,6 +90,8 @@ const EXPECTED_SEALING: &[&str] = &[
     "watchdog resets",
     "forced recoveries",
     "held leaders split off",
+    "hosts fenced behind filters alone",
+    "leaders that count from reports",
 ];
 
 /// Events that must happen in histories of enrolled domains.
@@ -240,7 +242,9 @@ fn plan(args: &Args, seed: u64) -> Plan {
     }
     let plan = Plan::from_seed(seed);
     let plan = if args.sealing { plan.sealing() } else { plan };
-    Plan { reconfigures: plan.reconfigures && !args.fixed_configuration, ..plan }
+    // The seed's lowest bit chooses the grace.
+    let has_filters = plan.seals && seed % 4 < 2;
+    Plan { reconfigures: plan.reconfigures && !args.fixed_configuration, has_filters, ..plan }
 }
 
 /// The result of one history.

@@ -149,7 +149,10 @@ impl World {
                 let verdict = Consensus::c3_durable_before_sent(from, &message, &host.disk, last);
                 self.check.record(verdict);
             }
-            Ok(Peer::Pong { .. }) => self.check.fencing.note_answer(to, self.time),
+            Ok(Peer::Pong { .. }) => {
+                self.check.fencing.note_answer(to, self.time);
+                self.note_support(from);
+            }
             _ => {}
         }
         let number = if self.plan.two_links && is_numbered(bytes) { self.number() } else { 0 };

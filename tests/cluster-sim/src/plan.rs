@@ -127,6 +127,8 @@ pub struct Plan {
     pub loses_majority: bool,
     /// The hosts have a hook that seals them, and the switch reboots.
     pub seals: bool,
+    /// They also have filters that close by themselves, and their clients take locks that allow the short bound.
+    pub has_filters: bool,
     /// The leader has no clients. It is held up, and cut off from the majority together with a host that has a lock.
     pub splits_off_leader: bool,
     /// The hosts run enrolled domains. No other clients use locks or keys.
@@ -227,6 +229,12 @@ impl Plan {
         self.conf.text = conffile::text(&self.conf);
         // The watchdog fences a host only after several seconds.
         Self { seals: true, length_ms: self.length_ms.max(12_000), ..self }
+    }
+
+    /// What the names of the clients' locks begin with.
+    #[must_use]
+    pub fn lock_prefix(&self) -> &'static str {
+        if self.has_filters { "V_r" } else { "r" }
     }
 
     /// Whether administrators change the grace while watchdogs are armed.
@@ -330,6 +338,7 @@ impl Plan {
             deaths_in_turn: false,
             loses_majority: false,
             seals: false,
+            has_filters: false,
             splits_off_leader: false,
             kept: false,
             flaws: false,

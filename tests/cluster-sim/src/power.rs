@@ -263,7 +263,8 @@ impl World {
     pub(crate) fn check_going_alone(&mut self, id: u64, forced: &Forced) {
         self.counts.increment("forced recoveries");
         let hosts = &self.hosts;
-        let alive = |node: NodeId, boot: u64| hosts.iter().any(|host| host.id == node.0 && host.is_alive(boot));
+        let time = self.time;
+        let alive = |node: NodeId, boot: u64| hosts.iter().any(|host| host.id == node.0 && host.is_alive(boot, time));
         let verdict = self.check.fencing.f7_one_goes_on(id, forced, alive);
         self.check.record(verdict);
         let boot = self.host(forced.peer.0).boot;

@@ -15,7 +15,7 @@ pub struct Seal {
     /// The daemon's file says that a part of the seal may be there.
     pub is_noted: bool,
     /// The other nodes have counted the sealed host as reset.
-    is_counted_as_reset: bool,
+    pub is_counted_as_reset: bool,
     /// When the last call takes effect. The next one waits for it.
     busy_until: u64,
 }
@@ -35,7 +35,7 @@ impl World {
         self.after(at - time, Happening::Hook { host: id, boot, run, verb });
     }
 
-    fn hook_time(&mut self) -> u64 {
+    pub(crate) fn hook_time(&mut self) -> u64 {
         let hangs = self.faults.slow_agents && self.extra_random.one_in(8);
         self.extra_random.between(MS, if hangs { 6 * SECOND } else { 100 * MS })
     }
@@ -70,8 +70,9 @@ impl World {
     /// Notes the sealed hosts that the log has as fenced.
     pub(crate) fn note_fenced_behind_seals(&mut self) {
         for id in self.ids() {
+            let time = self.time;
             let host = self.host(id);
-            let is_sealed = host.seal.is_whole;
+            let is_sealed = host.is_cut_off(time);
             let boot = host.boot;
             if is_sealed && self.check.replay.state.is_fenced_boot(NodeId(id), &format!("boot{boot}")) {
                 self.count_as_reset(id);
@@ -81,9 +82,11 @@ impl World {
 
     /// Others may take what this host holds. If it is sealed, its writes reach nobody from now on.
     pub(crate) fn count_as_reset(&mut self, id: u64) {
-        let seal = &mut self.host(id).seal;
-        if seal.is_whole && !std::mem::replace(&mut seal.is_counted_as_reset, true) {
-            self.counts.increment("sealed hosts fenced");
+        let time = self.time;
+        let host = self.host(id);
+        let is_sealed = host.seal.is_whole;
+        if host.is_cut_off(time) && !std::mem::replace(&mut host.seal.is_counted_as_reset, true) {
+            self.counts.increment(if is_sealed { "sealed hosts fenced" } else { "hosts fenced behind filters alone" });
             self.check.storage.mark_falsely_off(id);
         }
     }

@@ -58,7 +58,10 @@ impl World {
                 self.end_session_call(id, connection);
             }
         }
-        let key = (self.extra_random.pick(&NAMES).to_owned(), format!("r{}", self.extra_random.below(RESOURCES)));
+        let key = (
+            self.extra_random.pick(&NAMES).to_owned(),
+            format!("{}{}", self.plan.lock_prefix(), self.extra_random.below(RESOURCES)),
+        );
         let host = self.host(id);
         if host.session_calls.len() >= SESSION_CALLS || host.session_calls.values().any(|call| call.key == key) {
             return;

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use cluster_conf::{Conf, NodeId};
-use cluster_engine::engine::{Event, Verb};
+use cluster_engine::engine::{Event, FilterFault, Verb};
 use cluster_engine::log::Identity;
 
 use nines_proto::ctl::Mode;
@@ -15,6 +15,7 @@ use crate::check::Check;
 use crate::clock::{Clock, MS, SECOND};
 use crate::count::Counts;
 use crate::disk::Disk;
+use crate::filters::Filters;
 use crate::host::Host;
 use crate::kept::{self, Kept, Volume};
 use crate::lost_majority;
@@ -103,6 +104,12 @@ pub(crate) enum Happening {
         boot: u64,
         run: u64,
         verb: Verb,
+    },
+    /// The daemon is told what the inspection of its filters has found.
+    Inspected {
+        host: u64,
+        run: u64,
+        result: Result<(), FilterFault>,
     },
     /// The daemon is told how the hook has ended.
     Sealed {
@@ -309,6 +316,7 @@ impl World {
                 orphans_until: 0,
                 watchdog: None,
                 seal: Seal::default(),
+                filters: Filters::default(),
                 file: conf.text.clone(),
                 version: 0,
                 leaving: false,
@@ -414,6 +422,7 @@ impl World {
             Happening::Sealed { host, run, is_done } => {
                 self.report(host, run, Event::Sealed(if is_done { Ok(()) } else { Err("it has failed".into()) }));
             }
+            Happening::Inspected { host, run, result } => self.report(host, run, Event::Inspected(result)),
             Happening::PortIsUp { host } => self.plug_in(host),
             Happening::PathsMended => self.severed.clear(),
             Happening::PowerCut { host } => self.power_cut(host),

@@ -241,3 +241,134 @@ fn an_announced_restart_has_its_time_while_the_third_node_is_off() {
     }
     expect(&world, world.counts.get("watchdogs armed") > 1 && nobody_was_reset(&world));
 }
+
+/// Three hosts with the times of cluster-setup and filters that close by themselves. Each has the lock of a guest.
+fn with_filters(seed: u64) -> World {
+    let mut plan = Plan::with(seed, 3, Faults::none());
+    let timeout = Duration::from_secs(10);
+    let quorum_grace = Duration::from_secs(5);
+    plan.conf.watchdog = Some(Watchdog { device: "/dev/watchdog".into(), timeout, quorum_grace });
+    let mut world = World::scripted(Plan { has_filters: true, ..plan.sealing() }, true);
+    world.run_for(5000);
+    (1..=3).for_each(|id| world.ask_for_lock(id, &guest(id)));
+    world.run_for(7000);
+    expect(&world, (1..=3).all(|id| world.holds_lock(id, &guest(id)) && world.has_short_bound(id)));
+    world
+}
+
+fn guest(id: u64) -> String {
+    format!("D_guest{id}")
+}
+
+fn follower(world: &World) -> u64 {
+    (1..=3).find(|id| !world.leads(*id)).unwrap()
+}
+
+fn nobody_was_fenced(world: &World) -> bool {
+    nobody_was_reset(world) && world.counts.get("fenced by watchdogs") == 0
+}
+
+/// The host has just failed. Its guest's lock is still its own after `least_ms`, and another host's after `most_ms`.
+#[track_caller]
+fn is_taken_over_between(world: &mut World, id: u64, least_ms: u64, most_ms: u64) {
+    let heir = id % 3 + 1;
+    world.run_for(4000);
+    world.ask_for_lock(heir, &guest(id));
+    world.run_for(least_ms - 4000);
+    expect(world, !world.holds_lock(heir, &guest(id)));
+    world.run_for(most_ms - least_ms);
+    expect(world, world.holds_lock(heir, &guest(id)));
+}
+
+#[test]
+fn a_host_whose_programs_hang_is_fenced_behind_its_filters_after_7_seconds_and_a_leader_after_8() {
+    for (seed, id) in (0..3).flat_map(|seed| [1, 2, 3].map(|id| (seed, id))) {
+        let mut world = with_filters(seed);
+        let most_ms = if world.leads(id) { 8300 } else { 7300 };
+        world.unplug(id);
+        world.hang_programs(id, 60_000);
+        is_taken_over_between(&mut world, id, 6500, most_ms);
+        expect(&world, !world.is_sealed(id));
+    }
+}
+
+#[test]
+fn a_flap_and_a_slow_port_after_the_switchs_reboot_cost_no_guest() {
+    let mut world = with_filters(1);
+    for id in 1..=3 {
+        world.unplug(id);
+        world.run_for(4000);
+        world.plug_in(id);
+        world.run_for(6000);
+    }
+    for off_ms in [3000, 10_000, 180_000] {
+        (1..=3).for_each(|id| world.unplug(id));
+        world.run_for(off_ms);
+        (1..=2).for_each(|id| world.plug_in(id));
+        world.run_for(14_000);
+        world.plug_in(3);
+        world.run_for(8000);
+        expect(&world, nobody_was_fenced(&world) && (1..=3).all(|id| !world.are_filters_closed(id)));
+    }
+}
+
+#[test]
+fn a_killed_daemon_closes_the_filters_but_keeps_the_long_bound() {
+    for id in 1..=3 {
+        let mut world = with_filters(2);
+        world.kill_daemon(id, 7200);
+        world.run_for(7000);
+        expect(&world, world.are_filters_closed(id));
+        world.run_for(400);
+        expect(&world, world.counts.get("fenced by watchdogs") == 0);
+        world.run_for(5000);
+        expect(&world, world.counts.get("fenced by watchdogs") == 0 && !world.are_filters_closed(id));
+    }
+}
+
+#[test]
+fn an_announced_restart_and_a_stalled_disk_close_no_filter() {
+    let mut world = with_filters(3);
+    for id in 1..=3 {
+        world.stall_disk(id, 30_000);
+        world.ask_for_lock(id % 3 + 1, &format!("V_group{id}"));
+        world.run_for(29_000);
+        expect(&world, !world.are_filters_closed(id));
+        world.run_for(5000);
+    }
+    world.restart_daemon(1, 22_000);
+    world.run_for(21_000);
+    expect(&world, !world.has_short_bound(1) && !world.are_filters_closed(1));
+    world.run_for(10_000);
+    expect(&world, nobody_was_fenced(&world));
+}
+
+#[test]
+fn the_lock_of_a_script_and_a_nic_without_a_filter_give_the_long_bound() {
+    let causes: [fn(&mut World, u64); 2] = [
+        |world, id| world.ask_for_lock(id, "nightly"),
+        |world, id| {
+            world.add_leak(id);
+            world.run_for(5500);
+        },
+    ];
+    for cause in causes {
+        let mut world = with_filters(4);
+        let id = follower(&world);
+        cause(&mut world, id);
+        world.run_for(100);
+        expect(&world, !world.has_short_bound(id));
+        world.unplug(id);
+        is_taken_over_between(&mut world, id, 17_000, 19_000);
+    }
+}
+
+#[test]
+fn a_host_that_finds_a_leak_too_late_to_say_so_is_reset_before_the_short_bound() {
+    let mut world = with_filters(5);
+    let id = follower(&world);
+    world.unplug(id);
+    world.add_leak(id);
+    is_taken_over_between(&mut world, id, 6500, 7300);
+    expect(&world, world.counts.get("nodes told to end") == 1);
+}

@@ -16,6 +16,7 @@ impl Engine {
         for entry in entries {
             self.view.state_at = entry.index;
             if entry.get_entry_type() == EntryType::EntryConfChangeV2 {
+                self.leases.stop_taking_reports(now, &self.view);
                 self.change_voters(now, &entry);
                 continue;
             }
@@ -47,6 +48,7 @@ impl Engine {
         // The daemon ends before the next tick, and its restart may just have got more time.
         if self.view.stopping {
             self.out.extend(self.leases.due(now, &self.view, None));
+            self.out.extend(self.leases.watch_deadline(now, &self.view));
         }
         self.out.extend(self.fencer.end_if_fenced(&self.view));
     }

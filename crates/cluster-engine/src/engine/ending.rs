@@ -30,6 +30,8 @@ impl Engine {
         self.view.stopping = true;
         self.calls.withdraw_requests(now);
         self.out.extend(self.calls.refuse_all("cluster-join is stopping"));
+        // Nobody moves the deadline until the next daemon has joined, and that one may not know of the filters.
+        self.withdraw_short_bound(now, "its cluster-join restarts");
         let is_needed = self.view.state.holds_anything(self.view.me()) || self.view.peer_of_pair().is_some();
         if self.view.admitted() && !self.view.is_leaving() && is_needed {
             // Announces the restart. Otherwise the host would be fenced, with all its domains, as soon as it is silent.

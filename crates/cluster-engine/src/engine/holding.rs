@@ -5,8 +5,9 @@
 use cluster_conf::job::End;
 use nines_proto::ctl::ErrorKind;
 
+use super::lease::{FilterFault, escapes_filters};
 use super::{Engine, Now};
-use crate::state::Op;
+use crate::state::{HostBound, Op};
 
 impl Engine {
     /// Whether this host may be granted a lock or a key now.
@@ -53,6 +54,10 @@ impl Engine {
         self.leases.note_leadership(now, &self.view);
         let blocked = self.why_blocked(now);
         self.out.extend(self.leases.due(now, &self.view, blocked));
+        self.out.extend(self.leases.watch_deadline(now, &self.view));
+        if let Some(why) = self.leases.short_bound_lapses(now, &self.view) {
+            self.withdraw_short_bound(now, why);
+        }
         let is_fencing = self.pair.wants_to_fence(&self.view);
         self.out.extend(self.leases.watch_seal(now, &self.view, is_fencing));
         self.forget_peer_if_sealed();
@@ -62,7 +67,7 @@ impl Engine {
         let calls_wait = !self.calls.is_empty();
         if self.leases.may_disarm(now, &self.view, calls_wait) {
             // The watchdog is disarmed only after the log has recorded this host as not armed.
-            let seq = self.calls.submit(now, Op::Armed { name: self.view.name(), armed: false });
+            let seq = self.calls.submit(now, Op::Armed { name: self.view.name(), armed: false, bound: None });
             self.leases.disarm_after(seq);
         }
     }
@@ -70,6 +75,29 @@ impl Engine {
     pub(super) fn hook_ended(&mut self, now: Now, result: Result<(), String>) {
         self.out.extend(self.leases.hook_ended(now, &self.view, result));
         self.forget_peer_if_sealed();
+    }
+
+    pub(super) fn filters_inspected(&mut self, now: Now, result: Result<(), FilterFault>) {
+        let has_escaping_call = self.calls.has_undecided(escapes_filters);
+        if let Some(bound) = self.leases.inspected(now, &self.view, result, has_escaping_call, &mut self.out) {
+            self.record_bound(now, bound);
+        }
+    }
+
+    /// Calls take effect in order. So the others wait for the long bound before any later call of this host is decided.
+    pub(super) fn withdraw_short_bound(&mut self, now: Now, why: &str) {
+        if self.leases.claims_short_bound() {
+            self.record_bound(now, HostBound::Long { why: why.to_owned() });
+        }
+    }
+
+    fn record_bound(&mut self, now: Now, bound: HostBound) {
+        let op = Op::Armed { name: self.view.name(), armed: true, bound: Some(bound.clone()) };
+        let seq = self.calls.submit(now, op);
+        self.leases.note_bound_call(&self.view, seq, &bound);
+        if let HostBound::Long { why } = bound {
+            self.log(format!("if this host fails, the others wait for its watchdog: {why}"));
+        }
     }
 
     /// The other node of a pair may count a sealed host as reset, and go on alone. So this one must not.
@@ -88,7 +116,7 @@ impl Engine {
         match result {
             Ok(()) => {
                 // Calls take effect in order. So the log has this host as armed before it grants the host anything.
-                self.calls.submit(now, Op::Armed { name: self.view.name(), armed: true });
+                self.calls.submit(now, Op::Armed { name: self.view.name(), armed: true, bound: None });
                 self.take_early(now);
             }
             Err(cause) => {

@@ -69,7 +69,7 @@ use crate::peer::Hello;
 use crate::state::State;
 pub use former::Survivor;
 pub use input::{Sources, read_input};
-pub use lease::{Reset, SealCall, Verb, Watchdog};
+pub use lease::{Deadline, FilterFault, Inspection, Reset, SealCall, Verb, Watchdog};
 pub use probe::Probe;
 pub use shorten::LogLength;
 
@@ -120,6 +120,8 @@ pub enum Event {
     Armed(Result<(), String>),
     /// The program that [`Action::Seal`] started has ended. `Err`: why it has failed.
     Sealed(Result<(), String>),
+    /// The answer to [`Deadline::Inspect`]. `Ok`: the filters are in place, and cut this host off when they close.
+    Inspected(Result<(), FilterFault>),
     /// The result of [`Action::Configuration`]. `Ok`: the file is on the disk; the text names other problems, and is
     /// empty if there are none. `Err`: why the file could not be written.
     Stored { version: u32, result: Result<String, String> },
@@ -152,6 +154,7 @@ pub enum Action {
     /// Run the program that seals this host (blocks its network traffic), after any call of it that an earlier run has
     /// left.
     Seal(SealCall),
+    Deadline(Deadline),
     /// Record on the disk that this host is about to be reset, and why. `None` removes the record.
     Reset(Option<Reset>),
     /// Write this text to cluster.conf durably, and look up the addresses of its nodes.
@@ -274,6 +277,18 @@ impl Engine {
     #[must_use]
     pub fn is_sealed(&self) -> bool {
         self.leases.is_sealed()
+    }
+
+    /// Whether this host is sealed, or is past the deadline of filters on which the others rely.
+    #[must_use]
+    pub fn may_count_as_fenced(&self) -> bool {
+        self.leases.may_count_as_fenced()
+    }
+
+    /// The time from which this leader counts the leases of earlier leaders, if it need not count from its election.
+    #[must_use]
+    pub fn earlier_terms_ended(&self) -> Option<u64> {
+        self.leases.earlier_terms_ended()
     }
 
     /// The watchdog of the configuration in force.

@@ -138,6 +138,7 @@ impl Engine {
             _ => true,
         });
         let is_free = |action: &mut Action| match action {
+            Action::Deadline(_) => true,
             Action::Identity(_) | Action::Log(_) | Action::Watchdog(_) | Action::Seal(_) | Action::Reset(_) => true,
             Action::Send { bytes, .. } if is_sign_of_life(bytes) => true,
             Action::Reconnect => false,

@@ -121,7 +121,7 @@ impl Engine {
             membership: Membership::new(&view.conf),
             old_copies,
             calls: Calls::default(),
-            leases: Leases::default(),
+            leases: Leases::new(now),
             fencer: Fencer::default(),
             pair: Pair::default(),
             paths: Paths::default(),

@@ -75,6 +75,7 @@ impl Engine {
             Event::Fenced { number, end } => self.fence_ended(now, number, end),
             Event::Armed(result) => self.watchdog_opened(now, result),
             Event::Sealed(result) => self.hook_ended(now, result),
+            Event::Inspected(result) => self.filters_inspected(now, result),
             Event::Stored { version, result } => self.conf_stored(now, version, result),
             Event::Stop => self.stop(now),
         }
@@ -145,6 +146,9 @@ impl Engine {
                 self.out.extend(self.leases.answer_ping(now, &self.view, from, incarnation, stamp));
                 if self.view.leader() == Some(from) {
                     self.ask_for_lease(now);
+                    if self.is_durable() {
+                        self.out.extend(self.leases.report_last_support(now, &self.view, from));
+                    }
                 }
                 return;
             }
@@ -158,6 +162,9 @@ impl Engine {
             }
             Ok(Peer::Configuration(text)) => return self.learn(now, from, &text),
             Ok(Peer::Stalled { ms }) => return self.view.peers.note_stall(now, from, ms),
+            Ok(Peer::LastSupport { term, ago_ms }) => {
+                return self.leases.take_last_support(now, &self.view, from, term, ago_ms);
+            }
             Ok(Peer::LogQuery) => return self.out.extend(self.view.tell_log(from)),
             Ok(Peer::Log { end, has_leader }) => {
                 return self.view.peers.note_log(now, from, LogReport { end, has_leader });

@@ -5,6 +5,7 @@ use nines_proto::ctl::{Call, ErrorKind, Request, Value};
 
 use super::calls::{Refused, Reply, about, invalid, may_grant, permitted};
 use super::fence_calls::Acknowledgement;
+use super::lease::{HAS_FOREIGN_LOCK, escapes_filters};
 use super::{Action, Caller, Engine, Now};
 use crate::Incarnation;
 use crate::state::Op;
@@ -117,6 +118,9 @@ impl Engine {
             && let Some(reason) = self.view.contested_reason(now)
         {
             return Err((ErrorKind::Inquorate, format!("{name}: {reason}")));
+        }
+        if escapes_filters(&op) {
+            self.withdraw_short_bound(now, HAS_FOREIGN_LOCK);
         }
         // With a wait of zero the call does not wait for a lock. But the decision itself takes time, so it gets no
         // deadline.

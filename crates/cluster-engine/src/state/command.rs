@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::configured::{Leave, Proposed, Stored};
 use super::fence::{Ended, OperationId};
-use super::is_false;
+use super::{HostBound, is_false};
 use crate::Incarnation;
 use crate::log::Forced;
 
@@ -167,10 +167,12 @@ pub enum Op {
         #[serde(default, skip_serializing_if = "is_false")]
         is_long: bool,
     },
-    /// The calling node has armed its watchdog, or is about to disarm it.
+    /// The calling node has armed its watchdog, or is about to disarm it. It repeats the call to change its bound.
     Armed {
         name: String,
         armed: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        bound: Option<HostBound>,
     },
     /// Puts another configuration in force.
     Configure {

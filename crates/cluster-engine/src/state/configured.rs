@@ -526,7 +526,8 @@ mod tests {
             let conf = Proposed { watchdog, ..conf(version, &[1, 2, 3]) };
             call(state, 1, Op::Configure { conf: Box::new(conf) })
         };
-        let arm = |state: &mut State, armed| call(state, 3, Op::Armed { name: "n3".into(), armed }).unwrap();
+        let arm =
+            |state: &mut State, armed| call(state, 3, Op::Armed { name: "n3".into(), armed, bound: None }).unwrap();
         update(&mut state, 2, facts(5000, 1000)).unwrap();
         arm(&mut state, true);
         for other in [None, facts(4000, 1000), facts(6000, 1000), facts(5000, 900)] {

@@ -47,7 +47,13 @@ impl State {
                 }
                 Ok(self.release_hold(node, &name, &who, time, results))
             }
-            Op::Armed { name, armed } => self.armed(id.node, &name, armed, time, results),
+            Op::Armed { name, armed, bound } => {
+                // Even a call that is refused withdraws the short bound.
+                if let Some(member) = self.members.get_mut(&id.node) {
+                    member.bound = bound;
+                }
+                self.armed(id.node, &name, armed, time, results)
+            }
             Op::Restarts { name, is_long } => {
                 if let Some(member) = self.members.get_mut(&id.node) {
                     member.restarts = true;

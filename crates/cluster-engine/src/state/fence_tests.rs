@@ -257,7 +257,7 @@ fn only_an_armed_node_is_reset_by_its_watchdog() {
     world.done(operation, 1, Ended::Watchdog { bound_ms: 9000 }, TIME);
     assert_eq!(world.holder(), 3);
     assert!(world.joined(3, 1, "a"));
-    assert_eq!(answered(&world.call(3, Op::Armed { name: "n3".into(), armed: true })), Some(true));
+    assert_eq!(answered(&world.call(3, Op::Armed { name: "n3".into(), armed: true, bound: None })), Some(true));
     world.done(operation, 1, Ended::Watchdog { bound_ms: 9000 }, TIME);
     assert!(world.state.members[&NodeId(3)].is_present(), "a member with a lease is not dead");
     let operation = world.lose_third(1);
@@ -269,13 +269,13 @@ fn only_an_armed_node_is_reset_by_its_watchdog() {
 #[test]
 fn a_watchdog_stays_armed_while_something_is_held_and_across_a_restart() {
     let mut world = World::new();
-    world.call(3, Op::Armed { name: "n3".into(), armed: true });
-    assert_eq!(answered(&world.call(3, Op::Armed { name: "n3".into(), armed: false })), Some(false));
+    world.call(3, Op::Armed { name: "n3".into(), armed: true, bound: None });
+    assert_eq!(answered(&world.call(3, Op::Armed { name: "n3".into(), armed: false, bound: None })), Some(false));
     assert!(world.joined(3, 2, "a") && world.state.members[&NodeId(3)].armed);
     world.call(3, Op::Unlock { resource: "disk".into(), connection: None, session: None, value: None });
-    assert_eq!(answered(&world.call(3, Op::Armed { name: "n3".into(), armed: false })), Some(true));
+    assert_eq!(answered(&world.call(3, Op::Armed { name: "n3".into(), armed: false, bound: None })), Some(true));
     assert!(!world.state.protected(NodeId(3)));
-    world.call(3, Op::Armed { name: "n3".into(), armed: true });
+    world.call(3, Op::Armed { name: "n3".into(), armed: true, bound: None });
     assert!(world.state.protected(NodeId(3)), "an armed node is about to hold something");
     assert!(world.joined(3, 3, "b") && !world.state.members[&NodeId(3)].armed);
 }
@@ -404,7 +404,7 @@ fn a_person_s_word_lets_one_boot_in_with_leftovers() {
 fn what_a_snapshot_carries_is_the_whole_of_it() {
     let mut world = World::new();
     world.lost(3);
-    world.call(1, Op::Armed { name: "n1".into(), armed: true });
+    world.call(1, Op::Armed { name: "n1".into(), armed: true, bound: None });
     let operation = world.asked(3, 1).unwrap();
     world.done(operation, 1, Ended::Failed { attempt: 0, what: "no answer".into() }, TIME);
     assert_eq!(State::decode(&world.state.encode().unwrap()).unwrap(), world.state);

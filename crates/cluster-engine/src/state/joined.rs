@@ -53,6 +53,7 @@ impl State {
         // An unfencing counts only for its own boot, because a late fence agent may have closed the port since.
         let last_unfenced = known.and_then(|member| member.unfenced.clone());
         let unfenced = if last_unfenced.as_ref() == Some(&boot) { last_unfenced } else { None };
+        let bound = if restarted { None } else { known.and_then(|member| member.bound.clone()) };
         let next_seq = match known {
             Some(member) if !restarted => member.next_seq,
             _ => 1,
@@ -83,6 +84,7 @@ impl State {
             restarts: false,
             restarts_long,
             changes_grace,
+            bound,
         };
         self.members.insert(node, record);
         effects.push(Effect::Joined { node, incarnation, restarted });

@@ -22,6 +22,18 @@ pub enum Standing {
     Fenced,
 }
 
+/// How long the others wait for a lost host whose watchdog is armed, as that host has recorded it.
+///
+/// Only a leader acts on this. Nodes of 0.6.0 drop it, so no change of the replicated state may depend on it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum HostBound {
+    /// Until its filters have closed.
+    Short,
+    /// Until its watchdog has reset it.
+    Long { why: String },
+}
+
 /// The record of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Record", into = "Record")]
@@ -51,6 +63,8 @@ pub struct MemberRecord {
     pub restarts_long: bool,
     /// The flag of the run's [`super::Command::Joined`]. Only nodes of 0.6.0 test it.
     pub changes_grace: bool,
+    /// What this run has last recorded. Without a record, the long bound counts.
+    pub bound: Option<HostBound>,
 }
 
 impl MemberRecord {
@@ -70,12 +84,18 @@ impl MemberRecord {
             restarts: false,
             restarts_long: false,
             changes_grace: false,
+            bound: None,
         }
     }
 
     #[must_use]
     pub fn is_present(&self) -> bool {
         self.standing == Standing::Member
+    }
+
+    #[must_use]
+    pub fn has_short_bound(&self) -> bool {
+        self.bound == Some(HostBound::Short)
     }
 
     #[must_use]
@@ -116,6 +136,8 @@ struct Record {
     restarts_long: bool,
     #[serde(default, skip_serializing_if = "is_false")]
     changes_grace: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    bound: Option<HostBound>,
 }
 
 impl From<Record> for MemberRecord {
@@ -141,6 +163,7 @@ impl From<Record> for MemberRecord {
             restarts,
             restarts_long,
             changes_grace,
+            bound,
             ..
         } = record;
         Self {
@@ -157,6 +180,7 @@ impl From<Record> for MemberRecord {
             restarts,
             restarts_long,
             changes_grace,
+            bound,
         }
     }
 }
@@ -179,6 +203,7 @@ impl From<MemberRecord> for Record {
             restarts,
             restarts_long,
             changes_grace,
+            bound,
             ..
         } = member;
         Self {
@@ -197,6 +222,7 @@ impl From<MemberRecord> for Record {
             restarts,
             restarts_long,
             changes_grace,
+            bound,
         }
     }
 }

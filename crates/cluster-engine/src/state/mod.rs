@@ -31,7 +31,7 @@ use fence::{Fencing, News, Results};
 use fence_course::Wanted;
 pub use grace::GraceChange;
 use keys::Keys;
-pub use member::{MemberRecord, Standing};
+pub use member::{HostBound, MemberRecord, Standing};
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // as serde calls it
 fn is_false(flag: &bool) -> bool {

@@ -8,18 +8,22 @@
 //! the frame's end would pass the frame, so its length is checked first.
 
 mod bpf;
+mod closing;
 #[cfg(test)]
 mod tests;
 
 use std::io::{ErrorKind, Write};
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use anyhow::Context;
 use bpf::{AND, LOAD_BYTE, LOAD_HALF, LOAD_WORD, RETURN};
 use nines_cli::Exit;
+use nines_sys::tc::Direction;
 
 pub const VERB: &str = "seal-filter";
 const OWN_IPV6: &str = "/proc/net/if_inet6";
+/// tc's message has room for 2,040 instructions. Near that length tc drops other parts of it without an error.
+const MAX_INSTRUCTIONS: usize = 2000;
 
 /// `TC_ACT_UNSPEC` and `TC_ACT_SHOT` of `linux/pkt_cls.h`.
 const NEXT_FILTER: u32 = u32::MAX;
@@ -43,12 +47,6 @@ const NETWORK: u32 = 14;
 const AFTER_IPV4: u32 = NETWORK + 20;
 const AFTER_IPV6: u32 = NETWORK + 40;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Direction {
-    Out,
-    In,
-}
-
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Label {
     Arp,
@@ -64,7 +62,8 @@ enum Label {
 type Program = bpf::Program<Label>;
 
 /// The addresses that domain 0 may use, and the cluster's TCP ports.
-struct Host {
+#[derive(Debug, PartialEq, Eq)]
+pub struct Host {
     ipv4: Vec<Ipv4Addr>,
     ipv6: Vec<Ipv6Addr>,
     ports: Vec<u16>,
@@ -78,18 +77,63 @@ pub fn main(args: &[String]) -> anyhow::Result<Exit> {
         read => read.context(OWN_IPV6)?,
     };
     let host = Host::parse(addresses, ports, &String::from_utf8_lossy(&table))?;
-    writeln!(nines_cli::stdout(), "{}\n{}", host.filter(Direction::Out), host.filter(Direction::In))?;
+    let [outgoing, incoming] = host.filters_for_tc()?;
+    writeln!(nines_cli::stdout(), "{outgoing}\n{incoming}")?;
     Ok(Exit::Ok)
 }
 
+/// Whether this is the name of a guest's port, or of its queue in xen-standby. No node is reached through those.
+pub fn is_guest_port(name: &str) -> bool {
+    let is_numbered = |prefix: &str| name.strip_prefix(prefix).is_some_and(|rest| rest.starts_with(char::is_numeric));
+    is_numbered("vif") || is_numbered("standby")
+}
+
+fn without_repeats<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut list = Vec::new();
+    for item in items {
+        if !list.contains(&item) {
+            list.push(item);
+        }
+    }
+    list
+}
+
 impl Host {
+    pub fn new(addresses: &[IpAddr], ports: &[u16]) -> Self {
+        // Without an address of each family, a part of the filter could not be reached, which the kernel refuses.
+        let mut ipv4 = vec![Ipv4Addr::LOCALHOST];
+        let mut ipv6 = vec![Ipv6Addr::LOCALHOST];
+        for address in addresses {
+            match address {
+                IpAddr::V4(address) => ipv4.push(*address),
+                IpAddr::V6(address) => ipv6.push(*address),
+            }
+        }
+        Self {
+            ipv4: without_repeats(ipv4.into_iter()),
+            ipv6: without_repeats(ipv6.into_iter()),
+            ports: without_repeats(ports.iter().copied()),
+        }
+    }
+
+    fn filters_for_tc(&self) -> anyhow::Result<[Program; 2]> {
+        let filters = [Direction::Out, Direction::In].map(|direction| self.filter(direction));
+        anyhow::ensure!(
+            filters.iter().all(|filter| filter.instructions.len() <= MAX_INSTRUCTIONS),
+            "{} addresses are too many for one filter of tc",
+            self.ipv4.len() + self.ipv6.len()
+        );
+        Ok(filters)
+    }
+
     /// Only the IPv4 addresses among `addresses` count. `table` has those of IPv6, as in [`OWN_IPV6`].
     fn parse(addresses: &str, ports: &str, table: &str) -> anyhow::Result<Self> {
         let port = |word: &str| word.parse().with_context(|| format!("{word:?} is not a TCP port"));
         let ipv6 = |line: &str| u128::from_str_radix(line.get(..32)?, 16).ok().map(Ipv6Addr::from);
+        let is_of_host = |line: &&str| !line.split_whitespace().next_back().is_some_and(is_guest_port);
         Ok(Self {
-            ipv4: addresses.split_whitespace().filter_map(|word| word.parse().ok()).rev().collect(),
-            ipv6: table.lines().filter_map(ipv6).collect(),
+            ipv4: without_repeats(addresses.split_whitespace().filter_map(|word| word.parse().ok()).rev()),
+            ipv6: without_repeats(table.lines().filter(is_of_host).filter_map(ipv6)),
             ports: ports.split_whitespace().rev().map(port).collect::<anyhow::Result<_>>()?,
         })
     }

@@ -1,7 +1,5 @@
 //! Runs the filters on frames, as the kernel would. `tests/cluster/seal.sh` has the real kernel run them.
 
-use std::net::IpAddr;
-
 use super::bpf::{IF_AT_LEAST, IF_EQUAL, JUMP, LOAD_LENGTH};
 use super::*;
 
@@ -154,4 +152,20 @@ fn jumps_reach_past_many_addresses() {
         let passed = [own, guest].map(|from| passes(&host.filter(Direction::Out), &tcp((from, 5405), (other, 1))));
         assert_eq!(passed, [true, false]);
     }
+}
+
+#[test]
+fn the_ports_of_guests_and_repeated_addresses_add_nothing() {
+    let ports: Vec<String> = (0..1000).map(|id| format!("fe80{id:028x} 09 40 20 80 vif{id}.0\n")).collect();
+    let table = format!("{TABLE}{}{TABLE}", ports.concat());
+    let crowded = Host::parse("127.0.0.1 192.168.200.1 fd77::2 10.77.0.2", " 5405 6000", &table).unwrap();
+    assert_eq!(crowded, host());
+}
+
+#[test]
+fn a_filter_that_tc_would_cut_short_is_refused() {
+    let mut host = host();
+    assert!(host.filters_for_tc().is_ok());
+    host.ipv6.extend((2..148).map(Ipv6Addr::from_bits));
+    assert!(host.filters_for_tc().is_err());
 }

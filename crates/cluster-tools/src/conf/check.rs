@@ -40,6 +40,7 @@ pub fn print(file: &Path, report: &Report, json: bool) -> anyhow::Result<()> {
             }
             object.insert("after_lease_ms".into(), json!(u64::try_from(bound.after_lease().as_millis())?));
             object.insert("after_election_ms".into(), json!(u64::try_from(bound.after_election().as_millis())?));
+            object.insert("short_after_lease_ms".into(), json!(u64::try_from(bound.short_after_lease().as_millis())?));
             writeln!(out, "{}", json!({ "bound": object }))?;
         }
     } else {
@@ -63,7 +64,8 @@ fn text(out: &mut impl Write, file: &Path, report: &Report) -> io::Result<()> {
     for Part { what, time, .. } in parts(&bound) {
         writeln!(out, "{:>9} s  {what}", exact(time))?;
     }
-    writeln!(out, "{:>9} s  in total; {} s if the leader changes meanwhile", exact(first), exact(later))
+    writeln!(out, "{:>9} s  in total; {} s if the leader changes meanwhile", exact(first), exact(later))?;
+    writeln!(out, "{:>9} s  instead, if its filters close by themselves", exact(bound.short_after_lease()))
 }
 
 /// One of the times that add up to [`Bound::after_lease`].

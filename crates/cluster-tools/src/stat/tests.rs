@@ -65,6 +65,8 @@ pub fn pending() -> Fences {
         node: format!("xen{id}.san"),
         methods: vec![format!("power: ipmi{id} (fence_ipmilan)")],
         bound: Some(8),
+        short_bound: None,
+        why_long: None,
         armed: id == 1,
         held: false,
         tested: Some(FenceTested { time: NOW - 60, good: true, really: false, what: "on".into() }),

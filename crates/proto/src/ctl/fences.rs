@@ -78,6 +78,12 @@ pub struct FenceNode {
     /// After how many seconds the node's watchdog has certainly reset it. Absent without a watchdog.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bound: Option<u64>,
+    /// After how many seconds its filters have certainly cut it off. Absent unless they are in place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub short_bound: Option<u64>,
+    /// Why an armed node has no `short_bound`, if it has said so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why_long: Option<String>,
     /// Whether the node's watchdog is armed, because the node holds locks or keys.
     pub armed: bool,
     /// Whether the node was fenced too often, and is kept out until `cluster-fence unfence`.

@@ -18,6 +18,7 @@ pub mod groups;
 mod happening;
 pub mod history;
 pub mod keys;
+pub mod locks;
 mod loss;
 pub mod machine;
 mod maintenance;

@@ -31,6 +31,10 @@ pub struct Fencing {
     false_successes: BTreeSet<(NodeId, u64)>,
     /// When each node was last sent an answer to a ping, which extends its lease.
     proofs: BTreeMap<u64, u64>,
+    /// When each node last answered a ping in each term, by node and term.
+    supports: BTreeMap<(u64, u64), u64>,
+    /// The leaders, with their terms, whose count from reports has been checked.
+    successions: BTreeSet<(u64, u64)>,
 }
 
 /// The boot in which a node last joined, and whether an admin lets the next boot join despite leftover domains.
@@ -222,6 +226,29 @@ impl Fencing {
         let proof = self.proofs.get(&node).copied().unwrap_or_default();
         must("f8_lease_from_its_proof", until <= proof + span, || {
             format!("node {node} feeds its watchdog until {until}, was answered at {proof}, and may for {span} more")
+        })
+    }
+
+    pub fn note_support(&mut self, node: u64, term: u64, time: u64) {
+        self.supports.insert((node, term), time);
+    }
+
+    /// Returns true once for each leader and term.
+    pub fn is_new_succession(&mut self, leader: u64, term: u64) -> bool {
+        self.successions.insert((leader, term))
+    }
+
+    /// F13: after the time `ended` from which the leader of `term` counts, no majority has supported an earlier leader.
+    ///
+    /// # Errors
+    /// More than half of the voters have.
+    pub fn f13_earlier_terms_have_ended(&self, leader: u64, term: u64, ended: u64, voters: &[u64]) -> Verdict {
+        let is_late = |voter: &&u64| self.supports.range((**voter, 0)..(**voter, term)).any(|(_, time)| *time > ended);
+        let late = voters.iter().filter(is_late).count();
+        must("f13_earlier_terms_have_ended", late <= voters.len() / 2, || {
+            format!(
+                "node {leader} counts from {ended} in term {term}, but {late} voters supported an earlier leader later"
+            )
         })
     }
 

@@ -156,6 +156,11 @@ impl Calls {
         fresh.take(MAX_PER_ENTRY).cloned().collect()
     }
 
+    /// Whether the log has yet to apply or to decide a call of this kind.
+    pub fn has_undecided(&self, is_of_kind: fn(&Op) -> bool) -> bool {
+        self.unapplied.iter().any(|call| is_of_kind(&call.op)) || self.waiting.values().any(|call| is_of_kind(&call.op))
+    }
+
     /// Whether a client waits for this node to leave.
     pub fn leave_waits(&self) -> bool {
         self.waiting.values().any(|call| matches!(call.op, Op::Leave(_)))

@@ -3,6 +3,8 @@
 //! A fencing ends all guests of the host. So a node gets more time when it is likely to come back by itself: when its
 //! daemon restarts, when the host boots, or when the whole network has just been down.
 
+use std::time::Duration;
+
 use cluster_conf::{FenceDaemon, NodeId};
 use nines_proto::ctl::{Note, NoteKind, utc};
 
@@ -22,6 +24,13 @@ const RESPAWN_TIMEOUT_MS: u64 = 5000;
 const LONG_OUTAGE_MS: u64 = 15_000;
 /// How long the nodes may take to return after such an outage.
 const RETURN_TIMEOUT_MS: u64 = 60_000;
+
+/// The leader's wait for a lost node whose watchdog is armed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Wait {
+    pub until: u64,
+    pub bound: Duration,
+}
 
 impl Fencer {
     /// Notes whether this node is in contact with a majority.
@@ -44,6 +53,26 @@ impl Fencer {
     /// Whether the leader delays this fencing after an outage. It never delays a fencing that a client has asked for.
     pub(super) fn postpones(&self, now: Now, operation: &Operation) -> bool {
         now.ms < self.postponed_until && operation.waiting.is_empty()
+    }
+
+    /// When the lost `node` counts as fenced without an agent, if its watchdog is armed. Only the leader knows this.
+    pub(super) fn fenced_by(&self, now: Now, view: &View, leases: &Leases, node: NodeId) -> Option<Wait> {
+        let bound = view.bound_of(node)?;
+        match leases.cut_off_by(view, node) {
+            Some(until) if self.has_failed_alone(now, view, node) => {
+                Some(Wait { until, bound: bound.short_after_lease() })
+            }
+            _ => Some(Wait { until: leases.dead_by(view, node)?, bound: bound.after_lease() }),
+        }
+    }
+
+    /// Whether `node` has fallen silent without a word, while the others had a majority. Any other node is likely to come
+    /// back, and gets the long bound although the short one would be safe: its daemon was killed or is just returning,
+    /// or its port is slow after the reboot of a switch.
+    fn has_failed_alone(&self, now: Now, view: &View, node: NodeId) -> bool {
+        let was_heard = self.quorate_at.is_some_and(|since| view.peers.heard_ms(now, node) >= Some(since));
+        let is_heard = view.present(now, node) || view.peers.heard_by(now, node, view.token_ms).is_some();
+        was_heard && !is_heard && !view.peers.has_closed(node)
     }
 
     /// Until when a silent node is expected to be booting. This applies if the node shut down in an orderly way, or has

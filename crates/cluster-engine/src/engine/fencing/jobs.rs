@@ -4,7 +4,7 @@
 use cluster_conf::NodeId;
 use cluster_conf::job::End;
 
-use super::{Fencer, Target, reset_by_watchdog};
+use super::{Fencer, Target};
 use crate::engine::lease::Leases;
 use crate::engine::{Action, Now, View};
 use crate::state::Command;
@@ -60,8 +60,8 @@ impl Fencer {
             if self.postpones(now, operation) || !self.is_due(now, number) {
                 continue;
             }
-            if reset_by_watchdog(now, view, leases, operation).is_some() {
-                // The node's watchdog has reset it, so no agent is needed.
+            if self.end_by_bound(now, view, leases, operation).is_some() {
+                // The node is cut off or reset, so no agent is needed.
                 continue;
             }
             // A new leader would wait for the node's watchdog from the beginning.

@@ -150,7 +150,7 @@ impl Fencer {
         let pending = view.state.fencing.pending(node);
         if let Some(pending) = pending
             && !self.postpones(now, pending)
-            && let Some(end) = reset_by_watchdog(now, view, leases, pending)
+            && let Some(end) = self.end_by_bound(now, view, leases, pending)
         {
             return Some(end);
         }
@@ -190,25 +190,24 @@ impl Fencer {
         let why = "this boot of this host has been fenced, and other hosts may have what it held: reboot it";
         Some(Action::Exit(why.into()))
     }
-}
 
-/// The command that ends a fencing, if so much time has passed that the node's watchdog has certainly reset it.
-fn reset_by_watchdog(now: Now, view: &View, leases: &Leases, pending: &Operation) -> Option<Command> {
-    let member = view.member(pending.node)?;
-    if !member.armed || member.is_present() {
-        return None;
+    /// The command that ends a fencing, if so much time has passed that the node is certainly cut off or reset.
+    fn end_by_bound(&self, now: Now, view: &View, leases: &Leases, pending: &Operation) -> Option<Command> {
+        let member = view.member(pending.node)?;
+        if !member.armed || member.is_present() {
+            return None;
+        }
+        let wait = self.fenced_by(now, view, leases, pending.node)?;
+        if now.ms < wait.until {
+            return None;
+        }
+        Some(Command::FenceDone {
+            operation: pending.number,
+            incarnation: pending.incarnation,
+            end: Ended::Watchdog { bound_ms: ms(wait.bound) },
+            time: now.unix,
+        })
     }
-    let reset_by = leases.dead_by(view, pending.node)?;
-    let bound = view.bound_of(pending.node)?;
-    if now.ms < reset_by {
-        return None;
-    }
-    Some(Command::FenceDone {
-        operation: pending.number,
-        incarnation: pending.incarnation,
-        end: Ended::Watchdog { bound_ms: ms(bound.after_lease()) },
-        time: now.unix,
-    })
 }
 
 impl View {

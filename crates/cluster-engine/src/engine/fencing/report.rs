@@ -7,8 +7,8 @@ use nines_proto::ctl::{FenceNode, FenceOperation, Fences, MemberState, Note, Not
 use super::Fencer;
 use crate::engine::lease::Leases;
 use crate::engine::{Now, View};
-use crate::state::Standing;
 use crate::state::fence::{News, Operation};
+use crate::state::{HostBound, Standing};
 
 impl Fencer {
     /// Converts a fencing operation to the form that clients get.
@@ -42,11 +42,11 @@ impl Fencer {
             parts.push("cluster.conf has no method for it".into());
         }
         if view.is_armed(node)
-            && let Some(moment) = leases.dead_by(view, node)
+            && let Some(wait) = self.fenced_by(now, view, leases, node)
         {
             parts.push(format!(
-                "its watchdog has reset it in {} s at the latest",
-                moment.saturating_sub(now.ms).div_ceil(1000)
+                "it is sealed or its watchdog has reset it in {} s at the latest",
+                wait.until.saturating_sub(now.ms).div_ceil(1000)
             ));
         }
         parts.join("; ")
@@ -60,7 +60,11 @@ impl Fencer {
                 format!("{}: {}", method.name, devices.collect::<Vec<_>>().join(", "))
             });
             let member = view.member(node.id);
+            let recorded = member.filter(|member| member.armed).and_then(|member| member.bound.as_ref());
+            let short_bound = if recorded == Some(&HostBound::Short) { view.bound_of(node.id) } else { None };
             FenceNode {
+                short_bound: short_bound.map(|bound| crate::ms(bound.short_after_lease()).div_ceil(1000)),
+                why_long: if let Some(HostBound::Long { why }) = recorded { Some(why.clone()) } else { None },
                 node: node.name.clone(),
                 methods: methods.collect(),
                 bound: view.bound_of(node.id).map(|bound| crate::ms(bound.after_lease()).div_ceil(1000)),

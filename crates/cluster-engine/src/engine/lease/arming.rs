@@ -116,6 +116,7 @@ impl Leases {
             self.device = DeviceState::Armed;
             self.outdated = false;
             self.idle_since = None;
+            self.filters.inspect_soon();
         } else {
             self.device = DeviceState::Idle;
             // Retry soon if a former run left the watchdog armed: unless it is fed, it will reset this host.
@@ -143,6 +144,7 @@ impl Leases {
     /// Disarms the watchdog later, when the log has applied the call `seq`. That call records the host as not armed.
     pub fn disarm_after(&mut self, seq: u64) {
         self.device = DeviceState::Closing(seq);
+        self.filters.note_withdrawal(seq);
     }
 
     /// Handles the log's decision on the call `seq`. Returns actions only if that call asked to disarm the watchdog.
@@ -173,13 +175,13 @@ impl Leases {
     /// Disarms the watchdog without a call to the log. Nobody waits for it to reset this host: the node is no longer
     /// a member, or the configuration has no watchdog.
     pub fn disarm_for_good(&mut self) -> Vec<Action> {
-        if self.is_sealed() {
+        if self.may_count_as_fenced() {
             return vec![Action::Exit(
                 "this host is sealed, and has no place in the cluster any more: reboot it".into(),
             )];
         }
         self.outdated = false;
-        let mut actions = Vec::new();
+        let mut actions: Vec<Action> = self.filters.give_up().into_iter().collect();
         if self.device != DeviceState::Idle {
             self.device = DeviceState::Idle;
             actions.push(Action::Watchdog(Watchdog::Disarm));

@@ -31,10 +31,25 @@
 //!
 //! A host may seal itself instead, which means to block its own network traffic. The others cannot tell that from a
 //! reset: see `seal.rs`.
+//!
+//! All that is the *long* bound. The *short* bound replaces step 3, for a host that the log has with filters on its NICs:
+//!
+//! 4. The filters drop every frame of a guest or a disk after a deadline. A kernel that forwards a frame runs them, and a
+//!    hung kernel forwards nothing, so no program has to act.
+//! 5. The host sets the deadline to `Bound::until_filters_close` after the end of a lease that proves it a member. That
+//!    is a point in time, so a daemon that is held up before it writes it extends nothing. A fenced host gets no such
+//!    lease again, so its filters stay closed.
+//! 6. The host opens them without a lease only after the log has dropped its record (`deadline.rs`). A fencing by the
+//!    short bound cannot follow that entry: the log takes no call of a lost node, and the node's return ends its fencing.
+//!
+//! So nothing leaves the host after R + `Bound::short_after_lease` or E + `Bound::short_after_election`. Here an earlier
+//! time may stand for E, see `succession.rs`.
 
 mod arming;
+mod deadline;
 mod grace;
 mod seal;
+mod succession;
 
 use std::collections::BTreeMap;
 
@@ -47,8 +62,12 @@ use crate::ms;
 use crate::peer::Peer;
 pub use arming::Watchdog;
 use arming::{DISARM_DELAY_MS, DeviceState};
+use deadline::Filters;
+pub use deadline::{Deadline, FilterFault, Inspection};
+pub(super) use deadline::{HAS_FOREIGN_LOCK, escapes_filters};
 use seal::Seal;
 pub use seal::{SealCall, Verb};
+use succession::Succession;
 
 const NO_LEASE: &str = "this host has no lease: no leader with a majority answers it";
 
@@ -79,6 +98,8 @@ pub struct Leases {
     /// `fed_until` at the time of that change. `None`: this run has confirmed the change.
     former_fed_until: Option<u64>,
     seal: Seal,
+    filters: Filters,
+    succession: Succession,
     /// Since when this host holds nothing. When that has lasted for `linger_ms`, the watchdog is disarmed.
     idle_since: Option<u64>,
     linger_ms: u64,
@@ -99,8 +120,8 @@ struct Leadership {
     elected_at: u64,
 }
 
-impl Default for Leases {
-    fn default() -> Self {
+impl Leases {
+    pub fn new(now: Now) -> Self {
         Self {
             granted: None,
             leading: None,
@@ -111,6 +132,8 @@ impl Default for Leases {
             grace_version: 0,
             former_fed_until: None,
             seal: Seal::default(),
+            filters: Filters::default(),
+            succession: Succession::new(now),
             idle_since: None,
             linger_ms: DISARM_DELAY_MS,
             announced: None,
@@ -119,9 +142,7 @@ impl Default for Leases {
             expected_since: None,
         }
     }
-}
 
-impl Leases {
     fn is_open(&self) -> bool {
         matches!(self.device, DeviceState::Armed | DeviceState::Closing(_))
     }
@@ -129,12 +150,16 @@ impl Leases {
     /// Notes when this node begins or ceases to lead. Echoes and grants of an earlier term no longer count.
     pub fn note_leadership(&mut self, now: Now, view: &View) {
         let term = view.raw.raft.term;
+        if let Some(leading) = self.leading {
+            self.succession.note_support(leading.term, now);
+        }
         if !view.leads() {
             self.leading = None;
         } else if self.leading.is_none_or(|leading| leading.term != term) {
             self.leading = Some(Leadership { term, elected_at: now.ms });
             self.echoed.clear();
             self.last_grant.clear();
+            self.succession.begin_term(term, now);
         }
     }
 
@@ -183,6 +208,7 @@ impl Leases {
             self.last_grant.insert(from, now.ms);
             true
         } else if view.leader() == Some(from) && !view.identity.catching_up {
+            self.succession.note_support(view.raw.raft.term, now);
             false
         } else {
             return None;
@@ -224,6 +250,19 @@ impl Leases {
         let Some(granted_at) = self.last_grant.get(&node) else { return Some(after_election) };
         let after_lease = granted_at + ms(bound.after_lease());
         Some(after_election.max(after_lease))
+    }
+
+    /// The time by which the filters of `node` have certainly closed, if the log has them. Only the leader knows this.
+    pub fn cut_off_by(&self, view: &View, node: NodeId) -> Option<u64> {
+        if !view.has_short_bound(node) {
+            return None;
+        }
+        let bound = view.bound_of(node)?;
+        let elected_at = self.leading?.elected_at;
+        let since = self.earlier_terms_ended().map_or(elected_at, |ended| ended.min(elected_at));
+        let by_earlier_leaders = since + ms(bound.short_after_election());
+        let by_this_leader = self.last_grant.get(&node).map_or(0, |at| at + ms(bound.short_after_lease()));
+        Some(by_earlier_leaders.max(by_this_leader))
     }
 
     /// Runs with every tick: arms or feeds the watchdog, and announces that this host will be reset, or will not.

@@ -114,13 +114,17 @@ impl Leases {
         self.seal.fed_until().is_some()
     }
 
-    /// Whether this host has a lease that proves that it is not fenced. A leader grants a lease only to a member. But its
+    /// The end of the last lease that proves that this host is not fenced. A leader grants a lease only to a member. But its
     /// own lease needs only echoes, and its log may have a fencing that it has not applied. That is settled once it has
     /// committed an entry of its own term.
-    fn is_proven_member(&self, now: Now, view: &View) -> bool {
-        let is_granted = self.granted.is_some_and(|stamp| now.ms < stamp + view.token_ms);
+    pub(super) fn proven_until(&self, now: Now, view: &View) -> Option<u64> {
+        let granted = self.granted.map(|stamp| stamp + view.token_ms);
         let has_committed = view.raw.raft.apply_to_current_term() && view.admitted() && view.is_member(view.me());
-        is_granted || has_committed && self.leader_lease(now, view).is_some_and(|until| now.ms < until)
+        if has_committed { granted.max(self.leader_lease(now, view)) } else { granted }
+    }
+
+    pub(super) fn is_proven_member(&self, now: Now, view: &View) -> bool {
+        self.proven_until(now, view).is_some_and(|until| now.ms < until)
     }
 
     /// Runs with every tick, after the watchdog was fed: makes the call that is due. `is_fencing`: this node of a pair
@@ -226,23 +230,48 @@ fn timeout(view: &View) -> u64 {
     view.conf.watchdog.as_ref().map_or(0, |watchdog| ms(watchdog.timeout))
 }
 
-fn facts(view: &View) -> Vec<String> {
-    let me = view.me();
-    let mut lines = Vec::new();
-    for address in view.addresses.values().flatten() {
-        lines.push(format!("address {address}"));
+/// What a host holds.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Holding<'a> {
+    Lock(&'a str),
+    Key(&'a str),
+}
+
+impl Holding<'_> {
+    /// Its line for the hook.
+    pub fn fact(self) -> String {
+        let line = match self {
+            Self::Lock(name) => format!("lock {name}"),
+            Self::Key(name) => format!("key {name}"),
+        };
+        line.replace(char::is_control, "?")
     }
+}
+
+/// Whether this key is only a report, and allows its owner nothing.
+pub(super) fn is_report(key: &str) -> bool {
+    key.starts_with(HOSTS_DOWN) || key.starts_with(NO_TWIN)
+}
+
+/// Calls `visit` for each lock and key of this host.
+pub(super) fn visit_holdings(view: &View, mut visit: impl FnMut(Holding<'_>)) {
+    let me = view.me();
     for (name, granted, _) in view.state.locks.list() {
         if granted.iter().any(|held| held.owner.node == me) {
-            lines.push(format!("lock {name}"));
+            visit(Holding::Lock(name));
         }
     }
     for (key, entry) in view.state.keys.list("") {
-        // These are only reports, and allow their owner nothing.
-        let is_report = key.starts_with(HOSTS_DOWN) || key.starts_with(NO_TWIN);
-        if entry.owner.is_some_and(|owner| owner.node == me) && !is_report {
-            lines.push(format!("key {key}"));
+        if entry.owner.is_some_and(|owner| owner.node == me) && !is_report(key) {
+            visit(Holding::Key(key));
         }
     }
-    lines.iter().map(|line| line.replace(char::is_control, "?")).collect()
+}
+
+fn facts(view: &View) -> Vec<String> {
+    let addresses = view.addresses.values().flatten();
+    let mut lines: Vec<String> =
+        addresses.map(|address| format!("address {}", address.replace(char::is_control, "?"))).collect();
+    visit_holdings(view, |holding| lines.push(holding.fact()));
+    lines
 }

@@ -1,7 +1,7 @@
 //! Collects the notices: what is worth knowing, but is no problem. They leave the level of the check as it is.
 
 use nines_cli::age;
-use nines_proto::ctl::{Note, NoteKind};
+use nines_proto::ctl::{FenceNode, Note, NoteKind};
 use nines_proto::records::Failovers;
 use nines_proto::records::outages::{CLOCKS, Failover};
 use xen_plan::Holder;
@@ -18,6 +18,7 @@ pub fn notices(survey: &Survey) -> Vec<Finding> {
     let mut notices = of_failovers(survey);
     notices.extend(of_unenrolled(survey));
     notices.extend(of_one_host(survey));
+    notices.extend(of_slow_failovers(survey));
     notices.extend(alerts::of_no_program(&survey.status.node));
     notices.extend(backups::of_no_repository(survey));
     notices
@@ -48,6 +49,20 @@ pub fn of_one_host(survey: &Survey) -> Option<Finding> {
     let what = format!("nothing is redundant yet: {} is the only host", situation.node);
     let note = Note::new(NoteKind::Domain, what).with("cluster-setup add --write HOST:DISK --witness HOST");
     Some(Finding::notice(Cause::OneHost, note))
+}
+
+/// A notice for each member whose guests would wait for its watchdog, because it has no filters that close by themselves.
+fn of_slow_failovers(survey: &Survey) -> Vec<Finding> {
+    let mut notices = Vec::new();
+    for FenceNode { node, bound, why_long, .. } in &survey.fences.nodes {
+        let (Some(seconds), Some(why)) = (bound, why_long) else { continue };
+        if survey.situation.is_member(node) {
+            let what = format!("if {node} fails, the others wait up to {seconds} s for its watchdog: {why}");
+            notices
+                .push(Finding::notice(Cause::SlowFailover { node: node.clone() }, Note::new(NoteKind::Devices, what)));
+        }
+    }
+    notices
 }
 
 pub fn of_failovers(survey: &Survey) -> Vec<Finding> {
