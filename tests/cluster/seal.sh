@@ -45,7 +45,7 @@ takes 2 D_db
 
 ports() { for number in $2; do in_ns switch ip link set "port$number" "$1"; done; }
 said() { wait_for 20 grep -q "$2" "$tmp/join$1.log"; }
-is_open() { [ -z "$(in_ns "$1" tc filter show dev eth1 egress)$(in_ns "$1" tc filter show dev eth1 ingress)" ]; }
+is_open() { [ -z "$(in_ns "$1" tc filter show dev eth1 egress pref 1)$(in_ns "$1" tc filter show dev eth1 ingress pref 1)" ]; }
 start switch.log ip netns exec "$(ns switch)" tail -f /dev/null && switch=$pid
 leaving() { in_ns 1 python3 "$top/tests/lib/python/frames.py" xenbr0 port1 "$switch" source $net.1; }
 arriving() { in_ns switch python3 "$top/tests/lib/python/frames.py" port1 xenbr0 "$(daemon 1)" destination $net.1; }
@@ -89,6 +89,9 @@ for folder in kernel/dlm/gfs bus/pci/drivers/pciback/0000:03:00.0 'block/etherd!
     refuses "${folder##*/}" seal
     rmdir "$tmp/sys/$folder"
 done
+in_ns 3 sh -ec 'tc qdisc replace dev eth1 clsact; tc filter add dev eth1 egress pref 1 bpf da bytecode "1,6 0 0 0"'
+refuses 'another filter with pref 1' try
+in_ns 3 tc filter delete dev eth1 egress pref 1
 hook try
 is_open 3 || fail 'a refusal or a try has left filters'
 in_ns 3 ip tuntap add tun0 mode tun
@@ -151,8 +154,8 @@ echo 'a host that is cut off is fenced behind its seal, and is reset when it is 
 began=$(date +%s)
 ports down 1
 wait_for 30 lock 3 -w 20 D_web -- true
-[ $(($(date +%s) - began)) -ge 10 ] || fail 'its lock is free before the bound of 12 s'
-! is_open 1 || fail 'it is not sealed'
+[ $(($(date +%s) - began)) -ge 5 ] || fail 'its lock is free before the short bound of 6 s'
+wait_for 5 eval '! is_open 1'
 ! grep '^reset' "$tmp/fed1" || fail 'it is reset already'
 ports up 1
 said 1 'has been fenced' && said 1 'resets it at once'

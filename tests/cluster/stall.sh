@@ -48,7 +48,7 @@ lasts_40_seconds() {
     wait "$waiter" || fail "$(cat "$tmp/waiter.log")"
     for number in $first $second; do lock "$number" -w 20 own -- true; done
     ! grep -h 'resets itself' "$tmp/join$first.log" "$tmp/join$second.log" || fail 'a lease has ended'
-    ! grep -vx prepare "$tmp/hook.log" || fail 'a host has sealed itself'
+    ! grep -vxE 'prepare|try' "$tmp/hook.log" || fail 'a host has sealed itself'
     equal 'the locks' "$(cluster-stat --socket "$tmp/$first.sock" locks | grep -c '^D_guest.*granted')" 2
 }
 reports() { cluster-stat --socket "$tmp/$1.sock" --check | grep "$net.$2 has waited for its system disk"; }

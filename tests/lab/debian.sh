@@ -85,7 +85,7 @@ outage() {
     switch down
     # The length of the outage is the test.
     sleep 180
-    on "$from" 'tc filter show dev eth0 egress' | grep -q 0x5ea1 || fail "$from is not sealed"
+    on "$from" 'tc filter show dev eth0 egress pref 1' | grep -q 0x5ea1 || fail "$from is not sealed"
     switch up
     back=$(date +%s)
     # The number that was under way may have been flushed before the outage.

@@ -11,13 +11,14 @@ steps_are "$@" <<'END'
 setup
 restless
 cut_off
+all_stopped
 new_card
 work_goes_on
 work_is_fenced
 hand_over
 twin
 END
-fencing=watchdog bound=50 more_programs=xen-standby
+fencing=watchdog bound=19 more_programs=xen-standby
 
 setup() {
     hosts_up 2
@@ -62,12 +63,15 @@ nothing_has_leaked() {
     equal 'the frames that have left it' "$(sort -u "$tmp/frames" | xargs)" 'arp'
 }
 
+# After an outage, lost hosts get a minute more.
+outage_is_forgotten() { [ $(($(now) - ${back-0})) -gt 70000 ] || sleep $((70 - ($(now) - back) / 1000)); }
+
 # cut_off [COMMAND]: the command begins some work first. The host's ports are taken out of the switch, so that its frames
 # can still be seen there.
 cut_off() {
-    # After an outage, lost hosts get a minute more.
-    [ $(($(now) - ${back-0})) -gt 70000 ] || sleep $((70 - ($(now) - back) / 1000))
+    outage_is_forgotten
     "${1:-:}"
+    wait_for 30 has_filters "$here"
     mark
     for port in $(ports); do "$LAB" net ip link set "${port%:*}" nomaster; done
     is_sealed "$here"
@@ -83,6 +87,33 @@ cut_off() {
     for port in $(ports); do "$LAB" net ip link set "${port%:*}" master "${port#*:}"; done
     "$LAB" wait "$here" off --timeout 120
     goes_on
+    boots "$here"
+    ends_well
+}
+
+# All programs of domain 0 stand still, so nothing seals it. Its kernel goes on, and its guest answers pings until the filters close.
+all_stopped() {
+    outage_is_forgotten
+    wait_for 30 has_filters "$here"
+    start pings "$LAB" net ping -i 0.2 192.168.100.101
+    pinger=$pid
+    on "$here" 'setsid sh -c "sleep 1; kill -STOP -1" </dev/null >/dev/null 2>&1 &'
+    mark
+    sleep 3
+    start frames "$LAB" net python3 "$top/tests/lib/python/leaks.py" aa:00:0a:00:00:0a "$(ports)"
+    wait_for 3 grep -x guest "$tmp/frames"
+    end "$pid"
+    # The bound is the test. The watchdog needs at least 22 s.
+    sleep $((1 + bound - ($(now) - marked) / 1000))
+    start frames "$LAB" net python3 "$top/tests/lib/python/leaks.py" aa:00:0a:00:00:0a "$(ports)"
+    listener=$pid
+    ! "$LAB" status | grep "^$here	off" || fail 'the host is off already, so this shows nothing'
+    "$LAB" wait "$here" off --timeout 60
+    end "$listener"
+    end "$pinger"
+    ! grep -vx arp "$tmp/frames" || fail 'these frames have left it after the bound'
+    comes_back "$other"
+    fencings_of "$here" | tail -n 1 | grep "$bound... ms have passed" || fail "not the short bound: $(fencings_of "$here")"
     boots "$here"
     ends_well
 }

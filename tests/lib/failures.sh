@@ -234,6 +234,8 @@ is_off_before_the_start() {
     "$LAB" status | grep "^$here	off" >/dev/null || fail 'the domain runs twice'
 }
 has_seal() { on "$1" 'dmesg | grep "this host is" | tail -n 1 | grep "is sealed"'; }
+# has_filters HOST: those that close by themselves.
+has_filters() { on "$1" '[ -s /run/cluster/cluster-join.filters ]'; }
 # cables cut|join HOST
 cables() { "$LAB" "$1" "$2" eth1 && "$LAB" "$1" "$2" eth0; }
 
@@ -270,8 +272,8 @@ loses_power_and_is_fenced() {
         measured_fencing
     else
         measured fencing $(($(now) - marked))
-        # The bound is 50 s from its last heartbeat.
-        [ $(($(now) - marked)) -ge 45000 ] || fail 'it counts as fenced before its watchdog could reset it'
+        # The short bound is 19 s from its last heartbeat.
+        [ $(($(now) - marked)) -ge 16000 ] || fail 'it counts as fenced before its filters could close'
         fencings_of "$1" | tail -n 1 | grep watchdog || fail "not fenced by its watchdog: $(fencings_of "$1")"
     fi
 }

@@ -66,7 +66,8 @@ done
 # ours NODE: its cluster-join.
 ours() {
     ip netns exec "$(space "$1")" "$BIN/cluster-join" --conf "$work/cluster.conf" --node "$net.$1" \
-        --state "$work/state$1" --socket "$work/$1.sock" --key "$work/key" ${boot:+--boot "$boot"} >>"$work/ours$1.log" 2>&1 &
+        --state "$work/state$1" --socket "$work/$1.sock" --key "$work/key" ${boot:+--boot "$boot"} ${seal:+--seal "$seal"} \
+        >>"$work/ours$1.log" 2>&1 &
     echo $! >"$work/ours$1.pid"
 }
 # until_true SECONDS COMMAND...: waits until the command succeeds, and gives up after that time.
