@@ -67,6 +67,9 @@ pub struct Needed {
     /// A volume's host is unknown, so it may be this one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unknown: bool,
+    /// The need ends with a resync, which has come so far.
+    #[serde(skip)]
+    pub resync_percent: Option<u8>,
 }
 
 pub fn show(cluster: &mut Cluster, node: &str, json: bool) -> anyhow::Result<Exit> {
@@ -191,6 +194,14 @@ pub fn last_copy(situation: &Situation, domain: &str, volume: &str) -> Option<St
     Some(text)
 }
 
+/// The progress of the furthest resync of a copy in the mirror of `volume`. `None`: none is under way.
+fn resync_percent(situation: &Situation, domain: &str, volume: &str) -> Option<u8> {
+    let copies = situation.copies.get(domain)?;
+    let array = &copies.iter().find(|copy| copy.volume == volume)?.array;
+    let stale = copies.iter().filter(|copy| copy.array == *array && !copy.is_in_sync() && !situation.is_away(copy));
+    stale.filter(|copy| copy.progress().is_some()).map(|copy| copy.percent().unwrap_or(0)).max()
+}
+
 fn needed(cluster: &mut Cluster, situation: &Situation, node: &str) -> anyhow::Result<Vec<Needed>> {
     let unknown = |why| Needed { why: format!("{why}; its volumes may be on this host's disks"), ..Needed::default() };
     let (_, unreadable_records) = copies::entries(&mut cluster.client)?;
@@ -210,11 +221,18 @@ fn needed(cluster: &mut Cluster, situation: &Situation, node: &str) -> anyhow::R
                     "{volume} may be on this host's disks, because its host is unknown; see vg-tool pvs -o +pv_host"
                 )
             }
-            _ => format!("would stop, because the other hosts have no majority without this one; {advice}"),
+            _ => format!(
+                "would stop if this host lost its power, because the others have no majority until a shutdown hands \
+                 its vote over; {advice}"
+            ),
         };
         let vote = *gap == Gap::Stall;
         let unknown = matches!(gap, Gap::UnknownHome(_));
-        needed.push(Needed { why: format!("{domain}: {why}"), passing: false, vote, unknown });
+        let resync_percent = match gap {
+            Gap::Data(volume) => resync_percent(situation, domain, volume),
+            _ => None,
+        };
+        needed.push(Needed { why: format!("{domain}: {why}"), passing: false, vote, unknown, resync_percent });
     }
 
     for (domain, copies) in situation.copies.iter().filter(|(domain, _)| situation.held.contains_key(*domain)) {

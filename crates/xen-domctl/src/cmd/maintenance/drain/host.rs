@@ -14,6 +14,10 @@ const QUEUED_WAIT_SECONDS: u64 = 30;
 const NO_ROOM_WAIT_SECONDS: u64 = 10;
 /// How long the other hosts may take to go on without this host's disks.
 const DISKS_WAIT_SECONDS: u64 = 60;
+/// How long a resync may show no progress. Its record has whole percents, and is renewed about once a minute.
+const RESYNC_STALL_SECONDS: u64 = 180;
+/// systemd cuts the power 30 minutes after a shutdown has begun. This leaves four minutes for the rest of it.
+const SHUTDOWN_SECONDS: u64 = 1560;
 
 /// The options of node-drain(8).
 #[derive(Debug, Clone, Copy)]
@@ -42,6 +46,8 @@ pub struct Drain {
     told: Vec<String>,
     /// When the last progress was seen.
     last_progress: u64,
+    /// The progress of the resyncs that need this host's disks, in percent, as it was last read.
+    resyncs: Vec<u8>,
     has_started_keeper: bool,
     /// The migrations were cancelled since the last progress, because they had stalled.
     has_called_off: bool,
@@ -67,9 +73,8 @@ enum Phase {
 
 impl Drain {
     pub fn new(mut limits: Limits) -> Self {
-        // systemd cuts the power after 30 minutes. The moves get what is left after three waits for guests, and four
-        // minutes for the rest; but at least ten minutes.
-        let left = 1560_u64.saturating_sub(3 * limits.stop).max(600);
+        // The moves get what is left after three waits for guests, but at least ten minutes.
+        let left = SHUTDOWN_SECONDS.saturating_sub(3 * limits.stop).max(600);
         if limits.is_going_down && limits.moves.is_none() {
             limits.moves = Some(left);
         }
@@ -82,6 +87,7 @@ impl Drain {
             seen: Emptiness::default(),
             told: Vec::new(),
             last_progress: 0,
+            resyncs: Vec::new(),
             has_started_keeper: false,
             has_called_off: false,
             has_ordered_again: false,
@@ -242,10 +248,18 @@ impl Drain {
 
     /// The other hosts stop using this host's disks only when no domain runs here.
     fn await_disks(&mut self, now: u64, seen: &Emptiness) -> Vec<Action> {
-        let next = if seen.needed.iter().any(|needed| needed.passing) && now - self.last_progress < DISKS_WAIT_SECONDS {
+        let resyncs: Vec<u8> = seen.needed.iter().filter_map(|needed| needed.resync_percent).collect();
+        if resyncs != self.resyncs {
+            self.resyncs = resyncs;
+            self.last_progress = now;
+        }
+        let is_passing = seen.needed.iter().any(|needed| needed.passing);
+        let next = if self.awaits_resync(now) || (is_passing && now - self.last_progress < DISKS_WAIT_SECONDS) {
             self.go(Phase::Disks { has_failed: false }, [Action::Pause, Action::Look])
+        } else if seen.needs_only_vote() && self.limits.is_going_down {
+            end(Exit::Ok, format!("{}: runs no domain; cluster-join hands its vote over", self.node))
         } else if seen.needs_only_vote() {
-            end(Exit::No, "domains of other hosts will stop without its vote")
+            end(Exit::No, "domains of other hosts need its vote: do not cut its power, but shut it down or reboot it")
         } else if !seen.needed.is_empty() {
             end(Exit::No, "domains of other hosts will wait for its disks")
         } else if !seen.empty {
@@ -254,6 +268,15 @@ impl Drain {
             end(Exit::Ok, format!("{}: runs no domain", self.node))
         };
         self.tell(seen).into_iter().chain(next).collect()
+    }
+
+    /// Whether a shutdown goes on waiting for a copy that would replace one on this host. That comes after the moves, so
+    /// it takes no time from them. Without a shutdown, the admin can try again later.
+    fn awaits_resync(&self, now: u64) -> bool {
+        let Limits { moves, stop, is_going_down, .. } = self.limits;
+        let deadline = moves.map_or(SHUTDOWN_SECONDS, |moves| (moves + 3 * stop).min(SHUTDOWN_SECONDS));
+        let advances = !self.resyncs.is_empty() && now - self.last_progress < RESYNC_STALL_SECONDS;
+        is_going_down && advances && now < deadline
     }
 
     /// Prints the reasons that the last call has not printed.

@@ -22,8 +22,12 @@ fn looked(words: &[Vec<&str>]) -> Emptiness {
                     why: why.into(),
                     passing: why == "passing",
                     vote: why == "vote",
-                    unknown: false,
+                    ..Needed::default()
                 });
+            }
+            ["resync", percent] => {
+                let resync_percent = Some(percent.parse().unwrap());
+                seen.needed.push(Needed { why: "resync".into(), resync_percent, ..Needed::default() });
             }
             ["sent", bytes, allowance] => {
                 let domain = "web".into();
