@@ -16,6 +16,7 @@ new_card
 work_goes_on
 work_is_fenced
 hand_over
+last_vote
 twin
 END
 fencing=watchdog bound=19 more_programs=xen-standby
@@ -204,6 +205,44 @@ hand_over() {
     runs_on
     ends_well
     await "$other" 30 '! xl list | grep web'
+}
+
+has_votes() { on "$here" 'cluster-stat --json' | jq -e ".quorate and .votes == $1 and .votes_expected == $2"; }
+# The witness is off, and the idle host shuts down. Then that host is dead, and the witness stops as its unit does.
+last_vote() {
+    mark
+    end "$witness"
+    wait_for 30 has_votes 2 3
+    on "$other" 'ln -sf xen-domctl /opt/fivenines/node-drain; sync; node-drain' || [ $? = 1 ]
+    # cluster-join finds the signs of a shutdown by systemd, and init cannot start it again.
+    on "$other" 'mkdir -p /run/systemd/system /run/cluster; : >/run/cluster/going-down; daemon=$(pidof cluster-join)
+        : >/run/nothing; mount --bind /run/nothing "$(readlink /proc/$daemon/exe)"; kill $daemon'
+    await "$other" 30 '! pidof cluster-join'
+    "$LAB" kill "$other"
+    has_votes 1 1
+    # The absence is the test: it outlasts the lease and the grace.
+    sleep $bound
+    runs_on 10000
+    boots "$other"
+    wait_for 120 has_votes 2 3
+    witness_starts
+    wait_for 60 all_joined
+    on "$other" 'node-drain --end'
+    ends_well
+
+    "$LAB" kill "$other"
+    wait_for 30 has_votes 2 3
+    wait_for 60 are_current "$(half "$here")"
+    goes_on
+    mark
+    CLUSTER_SOCKET=$tmp/witness.sock SERVICE_RESULT=success "$lab_bin/cluster-leave" --wait
+    has_votes 1 1
+    sleep $bound
+    runs_on 10000
+    witness_starts
+    wait_for 30 has_votes 2 3
+    boots "$other"
+    ends_well
 }
 
 has_twin() { ask cluster-stat | grep "up, twin on $other, lag"; }

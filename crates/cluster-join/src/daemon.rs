@@ -26,7 +26,7 @@ use crate::control::{ClientEvent, Control};
 use crate::count::Counters;
 use crate::deadline::Filters;
 use crate::disk::Disk;
-use crate::ending;
+use crate::ending::{self, Shutdown};
 use crate::net::{Net, Place, Times, Waker, Wakeup};
 use crate::seal::Hook;
 use crate::watchdog::Guard;
@@ -64,6 +64,20 @@ pub struct Arrived {
     /// From other nodes, fence agents, the hook and the watchdog.
     events: Vec<Event>,
     calls: Vec<ClientEvent>,
+}
+
+/// What a daemon that was told to end waits for, before it begins to stop.
+#[derive(Debug, Clone, Copy)]
+enum Farewell {
+    Nothing,
+    /// The node leaves the cluster. The engine then stops the daemon.
+    Leaving {
+        until: Instant,
+    },
+    /// The others may need this node's vote to go on without it.
+    HandOver {
+        until: Instant,
+    },
 }
 
 /// A write to the log that failed because the disk is full.
@@ -159,10 +173,10 @@ impl Daemon {
     /// Runs the main loop until the daemon stops.
     pub fn run(&mut self, pulse: &mut Pulse) -> anyhow::Result<Exit> {
         // A signal stops the daemon in three steps. A thread finds out whether the whole host shuts down (`goes_down`).
-        // If it does, the node may first leave the cluster, until `leave_by`. Then the engine may finish its work,
-        // until `stop_by`.
-        let mut goes_down: Option<Receiver<Option<Duration>>> = None;
-        let mut leave_by: Option<Instant> = None;
+        // If it does, the node may first leave the cluster or hand its vote over (`farewell`). Then the engine may
+        // finish its work, until `stop_by`.
+        let mut goes_down: Option<Receiver<Option<Shutdown>>> = None;
+        let mut farewell: Option<Farewell> = None;
         let mut stop_by: Option<Instant> = None;
         let mut now = self.now();
         loop {
@@ -194,11 +208,11 @@ impl Daemon {
             }
             if let Some(answer) = &goes_down
                 && !self.waits_for_disk(now)
-                && let Ok(shutdown_timeout) = answer.try_recv()
+                && let Ok(shutdown) = answer.try_recv()
             {
-                leave_by = Some(self.deadline_for_leaving(shutdown_timeout));
+                farewell = Some(shutdown.map_or(Farewell::Nothing, |shutdown| self.announce_shutdown(shutdown)));
             }
-            if leave_by.is_some_and(|deadline| Instant::now() >= deadline) {
+            if farewell.is_some_and(|farewell| self.is_over(farewell, now)) {
                 self.stop = true;
             }
             if self.stop && stop_by.is_none() {
@@ -225,13 +239,12 @@ impl Daemon {
         }
     }
 
-    /// Returns when the daemon begins to stop: at once, unless the host shuts down and this node first leaves the
-    /// cluster. `shutdown_timeout` is the answer of [`ending::find_out`].
-    fn deadline_for_leaving(&mut self, shutdown_timeout: Option<Duration>) -> Instant {
-        let began = Instant::now();
-        let Some(timeout) = shutdown_timeout else { return began };
-        let is_leaving = self.announce_shutdown();
-        if is_leaving { began + timeout } else { began }
+    fn is_over(&self, farewell: Farewell, now: Now) -> bool {
+        match farewell {
+            Farewell::Nothing => true,
+            Farewell::Leaving { until } => Instant::now() >= until,
+            Farewell::HandOver { until } => Instant::now() >= until || self.engine.may_depart(now),
+        }
     }
 
     /// Tells the engine that the daemon ends. Returns the latest time for that.
@@ -292,17 +305,24 @@ impl Daemon {
         Ok(())
     }
 
-    /// Tells the other nodes that the whole host shuts down. Returns whether this node leaves before the daemon ends.
-    fn announce_shutdown(&mut self) -> bool {
+    /// Tells the other nodes that the whole host shuts down.
+    fn announce_shutdown(&mut self, shutdown: Shutdown) -> Farewell {
         log(format_args!("this host goes down: telling the other nodes"));
         let now = self.now();
+        let until = Instant::now() + shutdown.timeout;
         let leaves = self.engine.host_goes_down(now);
         if leaves {
             let caller = Caller { connection: 0, may_change_state: true, who: "its host, which goes down".into() };
             let call = Call { id: 0, request: Request::Leave { remove: false, force: false } };
             self.engine.step(now, Event::Call { caller, call });
+            return Farewell::Leaving { until };
         }
-        leaves
+        if shutdown.is_of_cluster {
+            // Any majority shall be able to start the cluster again.
+            return Farewell::Nothing;
+        }
+        self.engine.step(now, Event::Departs);
+        Farewell::HandOver { until }
     }
 
     /// Reads the signals that have arrived, and loads the keys again after SIGHUP. Returns whether a signal tells the

@@ -21,12 +21,23 @@ const SYSTEMD: &str = "systemd/system";
 /// During a shutdown, the daemon's systemd unit creates this file in /run before it stops the daemon. systemd is busy
 /// then, and may not answer within [`SYSTEMCTL_TIMEOUT`].
 const ANNOUNCED: &str = "cluster/going-down";
-/// How long leaving the cluster may take. sysvinit kills the remaining processes after three seconds, while systemd
-/// waits for them.
+/// `node-drain --poweroff-cluster` creates this file in /run on each node.
+const ALL_ANNOUNCED: &str = "cluster/all-going-down";
+/// How long leaving the cluster, or handing the vote over, may take. sysvinit kills the remaining processes after three
+/// seconds, while systemd waits for them.
 const SYSVINIT_LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 const SYSTEMD_LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long `systemctl` may take to say whether the host shuts down. It is short, because the daemon must exit soon.
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// The shutdown of this host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Shutdown {
+    /// How long the daemon may take to leave the cluster, or to hand its vote over.
+    pub timeout: Duration,
+    /// The other nodes shut down too.
+    pub is_of_cluster: bool,
+}
 
 /// Whether the last runlevel in a utmp file means halt or reboot. The records of the file are this machine's `struct
 /// utmpx`.
@@ -50,14 +61,16 @@ fn systemd_stops() -> bool {
     }
 }
 
-/// Starts a thread that sends one answer: how long the daemon may take to leave the cluster, or `None` if the host does
-/// not shut down. It takes a thread, because systemctl comes from a disk that may stall. Without systemd, a shutdown is
-/// detected by the new runlevel in the utmp file.
-pub fn find_out(waker: Arc<Waker>) -> Receiver<Option<Duration>> {
+/// Starts a thread that sends one answer: `None` if the host does not shut down. It takes a thread, because systemctl
+/// comes from a disk that may stall. Without systemd, a shutdown is detected by the new runlevel in the utmp file.
+pub fn find_out(waker: Arc<Waker>) -> Receiver<Option<Shutdown>> {
     let (sender, answer) = mpsc::channel();
     let ask = move || {
+        let run = Path::new("/run");
+        let is_of_cluster = run.join(ALL_ANNOUNCED).exists();
+        let shutdown = goes_down(run, systemd_stops).map(|timeout| Shutdown { timeout, is_of_cluster });
         // The daemon may have ended meanwhile.
-        let _ = sender.send(goes_down(Path::new("/run"), systemd_stops));
+        let _ = sender.send(shutdown);
         waker.wake();
     };
     if thread::Builder::new().name("ending".into()).spawn(ask.clone()).is_err() {

@@ -33,6 +33,7 @@ pub fn before_leaving(client: &mut Client, remove: bool, force: bool) -> anyhow:
         for host in situation.going_before(node) {
             log(format_args!("{} is in maintenance, and counts as switched off", clean(host)));
         }
+        log(format_args!("a shutdown or a reboot of {node} needs no cluster-leave, and hands its vote over first"));
     }
 
     let has_watchdog = fences.nodes.iter().any(|node| node.bound.is_some());

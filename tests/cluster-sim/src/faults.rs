@@ -37,6 +37,7 @@ impl World {
         }
         self.steer(id);
         self.steer_grace(id);
+        self.steer_reboots(id);
         for id in self.ids() {
             if self.random.one_in(2) {
                 self.client_acts(id);

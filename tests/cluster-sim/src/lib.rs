@@ -31,6 +31,7 @@ mod random;
 mod script;
 mod seal;
 mod sessions;
+mod shutdown;
 mod steering;
 mod trace;
 mod world;

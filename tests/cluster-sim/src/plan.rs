@@ -91,6 +91,8 @@ pub struct Plan {
     pub length_ms: u64,
     /// Administrators change the configuration, and make nodes leave.
     pub reconfigures: bool,
+    /// Administrators reboot hosts, which hand their votes over if the others need that.
+    pub reboots: bool,
     /// Programs use keys and value blocks, and withdraw requests.
     pub programs: bool,
     /// There are two networks.
@@ -196,6 +198,9 @@ impl Plan {
             // Run longer: a backup is restored only when all nodes know of a later run than the backup's.
             plan.length_ms += 8_000;
         }
+        // Nothing could bring back the log of a host that has the only vote.
+        let keeps_logs = !plan.faults.bit_rot && !plan.old_copies;
+        plan.reboots = plan.conf.nodes.len() > 2 && keeps_logs && Random::new(seed ^ 0x2eb0_0750).one_in(2);
         plan.slow_clients = Random::new(seed ^ 0x57a_4d5).one_in(3);
         if plan.conf.nodes.len() > 2 && plan.faults.power && Random::new(seed ^ 0x5_4214).one_in(4) {
             plan = plan.shrinking();
@@ -322,6 +327,7 @@ impl Plan {
             faults: Faults::none(),
             length_ms: 10_000,
             reconfigures: false,
+            reboots: false,
             programs: false,
             two_links: false,
             path_faults: false,

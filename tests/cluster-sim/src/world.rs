@@ -150,6 +150,12 @@ pub(crate) enum Happening {
         host: u64,
         run: u64,
     },
+    /// The next step of an orderly shutdown.
+    Shutdown {
+        host: u64,
+        run: u64,
+        step: crate::shutdown::Step,
+    },
     /// The daemon has ended.
     Ended {
         host: u64,
@@ -430,6 +436,7 @@ impl World {
             Happening::PortOpens { host, by, run } => self.port_opens(host, by, run),
             Happening::Fenced { host, run, number, end } => self.report(host, run, Event::Fenced { number, end }),
             Happening::Stopping { host, run } => self.stopping(host, run),
+            Happening::Shutdown { host, run, step } => self.go_on_shutting_down(host, run, step),
             Happening::Ended { host, run } => self.ended(host, run),
             Happening::Stored { host, run, version, text } => self.stored(host, run, version, text),
             Happening::Prepare { host } => self.prepare(host),

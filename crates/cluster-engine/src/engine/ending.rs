@@ -4,6 +4,7 @@ use cluster_conf::NodeId;
 use nines_proto::ctl::KeyOwner;
 use nines_proto::records::keys::HOSTS_DOWN;
 
+use super::membership::{departure_key, departure_value};
 use super::{Engine, Now, View};
 use crate::state::Op;
 
@@ -48,7 +49,7 @@ impl Engine {
         }
     }
 
-    /// Reports that the whole host shuts down. The daemon is told to end right after this call.
+    /// Reports that the whole host shuts down.
     ///
     /// Returns whether the node should leave the cluster first. A node of a pair should leave if it holds nothing, so
     /// that the other node can go on alone. In a larger cluster the node stays: if it left, its vote would be missing
@@ -72,6 +73,31 @@ impl Engine {
         false
     }
 
+    /// Says in the log that this host shuts down, so that the leader takes its vote away if the others need that. The
+    /// other node of a pair has its own way to go on alone.
+    pub(super) fn announce_departure(&mut self, now: Now) {
+        let view = &self.view;
+        if !view.admitted() || view.is_leaving() || view.peer_of_pair().is_some() || self.why_blocked(now).is_some() {
+            return;
+        }
+        let Some(value) = view.member(view.me()).map(departure_value) else { return };
+        let key = departure_key(view.me());
+        let put = Op::Put { key, value, if_revision: None, owner: KeyOwner::Cluster, connection: OWN_CONNECTION };
+        self.calls.submit(now, put);
+        self.has_announced_departure = true;
+    }
+
+    /// After [`super::Event::Departs`]: whether it would help nobody if the daemon went on.
+    #[must_use]
+    pub fn may_depart(&self, now: Now) -> bool {
+        let view = &self.view;
+        if !self.has_announced_departure || self.why_blocked(now).is_some() || !view.has_heir(now) {
+            return true;
+        }
+        // Only its own entry in the log shows this node which others depart before it.
+        view.departs(view.me()) && !view.must_hand_over(now)
+    }
+
     /// This node has left the cluster. Refuses the calls that wait, closes the watchdog, and sets the time when the
     /// daemon ends.
     pub(super) fn left_now(&mut self, now: Now) {
@@ -82,8 +108,9 @@ impl Engine {
         self.out.extend(self.calls.answer_leave());
         self.out.extend(self.calls.refuse_all("cluster-join is stopping"));
         self.out.extend(self.leases.disarm_for_good());
-        // With two voters, the other node needs this node's vote before it can go on alone. So this node waits longer.
-        let wait = if self.view.voters().len() <= 2 { 5 * self.view.token_ms } else { 2 * self.view.token_ms };
+        // This node waits longer if the others need its vote before they can go on alone.
+        let is_needed = self.view.voters().len() <= 2 || self.view.must_hand_over(now);
+        let wait = if is_needed { 5 * self.view.token_ms } else { 2 * self.view.token_ms };
         self.view.leaving = Some(now.ms + wait);
         if self.view.leads()
             && let Some(next_leader) = self.view.best_next_leader()

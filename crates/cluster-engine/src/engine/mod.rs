@@ -125,6 +125,8 @@ pub enum Event {
     /// The result of [`Action::Configuration`]. `Ok`: the file is on the disk; the text names other problems, and is
     /// empty if there are none. `Err`: why the file could not be written.
     Stored { version: u32, result: Result<String, String> },
+    /// The host shuts down, while others may stay. The daemon should go on until [`Engine::may_depart`].
+    Departs,
     /// The daemon is about to end.
     Stop,
 }
@@ -192,6 +194,8 @@ pub struct Engine {
     seed: u64,
     /// This node's log has no entries yet.
     has_empty_log: bool,
+    /// This run has made the call which says that its host shuts down.
+    has_announced_departure: bool,
     /// The serial number of this run's present greeting. It grows each time the greeting changes.
     greeting: u64,
     /// The number of messages from other nodes that could not be read.

@@ -128,6 +128,7 @@ impl Engine {
             view,
             seed,
             has_empty_log,
+            has_announced_departure: false,
             greeting: 0,
             malformed: 0,
             overflows: 0,

@@ -77,6 +77,7 @@ impl Engine {
             Event::Sealed(result) => self.hook_ended(now, result),
             Event::Inspected(result) => self.filters_inspected(now, result),
             Event::Stored { version, result } => self.conf_stored(now, version, result),
+            Event::Departs => self.announce_departure(now),
             Event::Stop => self.stop(now),
         }
         self.spread_elections();

@@ -31,6 +31,8 @@ pub const HISTORY: &str = "history/";
 pub const REGISTRY: &str = "xen-domctl/";
 /// Hosts that were shut down in an orderly way. cluster-join writes these keys itself.
 pub const HOSTS_DOWN: &str = "cluster/hosts-down/";
+/// The run of each node that has last said that its host shuts down. cluster-join writes these keys too.
+pub const DEPARTURES: &str = "cluster/departures/";
 pub const MACHINES: &str = "fence/machines/";
 /// Daemons that do not work. cluster-join writes these keys too.
 pub const DAEMONS: &str = "cluster/daemons/";

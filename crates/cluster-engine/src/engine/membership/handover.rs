@@ -61,9 +61,9 @@ impl View {
         self.conf.node(node).is_some_and(|node| node.witness)
     }
 
-    /// Whether `node` should have no vote, because it has left or the configuration gives it none.
+    /// Whether `node` should have no vote, because it departs or the configuration gives it none.
     pub(crate) fn should_not_vote(&self, node: NodeId) -> bool {
-        self.conf.node(node).is_none_or(|node| node.votes == 0) || self.has_left(node)
+        self.conf.node(node).is_none_or(|node| node.votes == 0) || self.departs(node)
     }
 
     /// Whether the node has left the cluster.

@@ -2,6 +2,7 @@
 //! the voters. Also decides whether this node still belongs to the cluster.
 
 mod calls;
+mod departure;
 mod file;
 mod handover;
 mod joining;
@@ -14,6 +15,7 @@ use nines_proto::ctl::{Note, NoteKind};
 
 use super::{Action, Now, View};
 use calls::PendingUpdate;
+pub(super) use departure::{departure_key, departure_value};
 
 /// What this node knows about the configuration and about its own place in it.
 #[derive(Debug)]
@@ -151,7 +153,7 @@ impl Membership {
         let needed = self.is_needed(view);
         let Some(version) = self.removed else {
             let until = view.leaving?;
-            let others_suffice = !view.leads() && view.voters().len() > 2;
+            let others_suffice = !view.leads() && view.voters().len() > 2 && !view.must_hand_over(now);
             return if now.ms >= until || !needed || others_suffice { Some(Action::Stop) } else { None };
         };
         if self.file_version < version || needed {

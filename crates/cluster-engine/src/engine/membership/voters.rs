@@ -3,7 +3,8 @@
 //! removed when the configuration no longer lists it.
 //!
 //! The majority shrinks with the cluster: a voter that has been off for `boot_delay` becomes a learner until it is
-//! back. This lets the remaining hosts survive the next failure too.
+//! back. This lets the remaining hosts survive the next failure too. It also shrinks before a shutdown that would end
+//! it: see `departure.rs`.
 
 use cluster_conf::{MAX_VOTERS, NodeId};
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2};
@@ -83,10 +84,6 @@ impl Membership {
     }
 }
 
-fn is_here(now: Now, view: &View, node: NodeId) -> bool {
-    node == view.me() || view.present(now, node)
-}
-
 /// Whether a majority of `voters` can vote now. A node that is behind may have an empty log. Then it cannot vote until a
 /// leader has brought it up to date and let it join.
 fn has_majority(now: Now, view: &View, voters: &[NodeId]) -> bool {
@@ -105,14 +102,14 @@ fn is_long_lost(now: Now, view: &View, node: NodeId, quorate_for: u64) -> bool {
         // No record: the node never joined.
         None => quorate_for >= 1000 * seconds,
     };
-    !is_here(now, view, node) && is_overdue
+    !view.is_here(now, node) && is_overdue
 }
 
 /// The learners that could vote at once. The lowest id comes last.
 fn spare_voters(now: Now, view: &View) -> Vec<NodeId> {
-    let may_vote = |node: NodeId| view.conf.node(node).is_some_and(|node| node.votes > 0) && !view.has_left(node);
+    let may_vote = |node: NodeId| view.conf.node(node).is_some_and(|node| node.votes > 0) && !view.departs(node);
     let mut spare = view.learners();
-    spare.retain(|node| may_vote(*node) && is_here(now, view, *node) && view.caught_up(*node) && view.is_let_in(*node));
+    spare.retain(|node| may_vote(*node) && view.is_here(now, *node) && view.caught_up(*node) && view.is_let_in(*node));
     spare.sort_unstable_by_key(|node| std::cmp::Reverse(*node));
     spare
 }
@@ -139,7 +136,7 @@ fn due_changes(now: Now, view: &View, quorate_for: u64) -> (Changes, Vec<(NodeId
             // If the number of voters is even, a node that left loses its vote even without a replacement. With two
             // voters, the other node could otherwise decide nothing. With four, the majority drops from three to two.
             Some(_) if view.has_left(node) && (is_one_of_pair || stays_even) => (Change::Demote, "it left"),
-            Some(_) if view.has_left(node) || is_long_lost(now, view, node, quorate_for) => {
+            Some(_) if view.departs(node) || is_long_lost(now, view, node, quorate_for) => {
                 if let Some(other) = spare.pop() {
                     changes.push((Change::Demote, node));
                     changes.push((Change::Promote, other));
@@ -159,11 +156,20 @@ fn due_changes(now: Now, view: &View, quorate_for: u64) -> (Changes, Vec<(NodeId
         }
     }
 
+    if changes.is_empty() && spare.is_empty() {
+        let given_up = view.votes_to_give_up(now);
+        let rest: Vec<NodeId> = voters.iter().copied().filter(|node| !given_up.contains(node)).collect();
+        if !given_up.is_empty() && has_majority(now, view, &rest) {
+            changes.extend(given_up.into_iter().map(|node| (Change::Demote, node)));
+            voters = rest;
+        }
+    }
+
     // Demote a voter that is switched off. Only one at a time, and only if no other change is due.
     if changes.is_empty() && spare.is_empty() {
         let is_dispensable = |node: NodeId| {
             let rest = without(&voters, node);
-            !is_here(now, view, node)
+            !view.is_here(now, node)
                 && is_off(now, view, node)
                 && has_majority(now, view, &rest)
                 && can_survive_a_loss(view, &rest)
@@ -183,15 +189,32 @@ fn due_changes(now: Now, view: &View, quorate_for: u64) -> (Changes, Vec<(NodeId
         changes.push((Change::Promote, node));
         voters.push(node);
     }
+    if view.voters().len() == 1
+        && let Some(node) = third_voter(now, view, &voters)
+    {
+        changes.push((Change::Promote, node));
+    }
     for node in &view.conf.nodes {
         let known = view.voters().contains(&node.id) || learners.contains(&node.id);
-        let heard = is_here(now, view, node.id)
+        let heard = view.is_here(now, node.id)
             && view.peers.store(node.id).is_some_and(|store| view.state.configured.removed(store).is_none());
         if !known && heard {
             changes.push((Change::Add, node.id));
         }
     }
     (changes, kept)
+}
+
+/// The absent learner that gets its vote back when a sole voter gets a second one. Two voters that are no pair would
+/// each depend on the other. With the third vote, that node's return is enough to replace either of them.
+fn third_voter(now: Now, view: &View, voters: &[NodeId]) -> Option<NodeId> {
+    let [one, other] = *voters else { return None };
+    if view.conf.two_node || view.could_be_pair([one, other]) {
+        return None;
+    }
+    let may_vote = |node: NodeId| view.conf.node(node).is_some_and(|node| node.votes > 0);
+    let is_away = |node: NodeId| view.member(node).is_some() && (!view.is_here(now, node) || view.departs(node));
+    view.learners().into_iter().filter(|node| may_vote(*node) && is_away(*node)).min()
 }
 
 /// Whether `node` counts as off: it has been away for `boot_delay`, holds nothing, and no fencing of it is pending.

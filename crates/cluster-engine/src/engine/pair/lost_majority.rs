@@ -42,7 +42,13 @@ impl View {
         let all = self.voters_and_outgoing();
         let missed: Vec<_> = all.iter().copied().filter(|node| !self.can_vote(now, *node)).collect();
         let has_log = !self.identity.catching_up && self.applied() > 0 && self.state.members.contains_key(&self.me());
-        let lacks_majority = 2 * missed.len() >= all.len();
+        // While the voters change, the old and the new ones each need a majority.
+        let is_short = |voters: &[u64]| {
+            let away = missed.iter().filter(|node| voters.contains(&node.0)).count();
+            away > 0 && 2 * away >= voters.len()
+        };
+        let state = self.raw.store().conf_state();
+        let lacks_majority = is_short(&state.voters) || is_short(&state.voters_outgoing);
         if has_log && !self.has_leader() && lacks_majority { missed } else { Vec::new() }
     }
 

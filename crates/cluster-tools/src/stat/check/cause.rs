@@ -169,6 +169,9 @@ pub enum Cause {
         domain: String,
     },
     OneHost,
+    SoleVoter {
+        node: String,
+    },
     SlowFailover {
         node: String,
     },
@@ -240,6 +243,7 @@ impl fmt::Display for Cause {
             Self::Failover { domain } => write!(f, "failover {domain}"),
             Self::Unenrolled { domain } => write!(f, "unenrolled {domain}"),
             Self::OneHost => f.write_str("one-host"),
+            Self::SoleVoter { node } => write!(f, "sole-voter {node}"),
             Self::SlowFailover { node } => write!(f, "slow-failover {node}"),
             Self::NoAlerts => f.write_str("no-alerts"),
             Self::NoBackups => f.write_str("no-backups"),
@@ -309,6 +313,7 @@ impl Cause {
             Self::OldWebhook => "cluster-setup alerts --write URL".into(),
             Self::Unenrolled { domain } => format!("xen-domctl enroll {domain}"),
             Self::OneHost => "cluster-setup add --write HOST:DISK --witness HOST".into(),
+            Self::SoleVoter { .. } => "cluster-stat nodes".into(),
             Self::SlowFailover { node } => format!("on {node}: node-setup --check"),
             Self::NoAlerts => "cluster-setup alerts --write ADDRESS".into(),
             Self::NoBackups => "man domu-backup".into(),

@@ -1,7 +1,7 @@
 //! Collects the notices: what is worth knowing, but is no problem. They leave the level of the check as it is.
 
 use nines_cli::age;
-use nines_proto::ctl::{FenceNode, Note, NoteKind};
+use nines_proto::ctl::{FenceNode, Note, NoteKind, Role};
 use nines_proto::records::Failovers;
 use nines_proto::records::outages::{CLOCKS, Failover};
 use xen_plan::Holder;
@@ -18,6 +18,7 @@ pub fn notices(survey: &Survey) -> Vec<Finding> {
     let mut notices = of_failovers(survey);
     notices.extend(of_unenrolled(survey));
     notices.extend(of_one_host(survey));
+    notices.extend(of_sole_voter(survey));
     notices.extend(of_slow_failovers(survey));
     notices.extend(alerts::of_no_program(&survey.status.node));
     notices.extend(backups::of_no_repository(survey));
@@ -49,6 +50,18 @@ pub fn of_one_host(survey: &Survey) -> Option<Finding> {
     let what = format!("nothing is redundant yet: {} is the only host", situation.node);
     let note = Note::new(NoteKind::Domain, what).with("cluster-setup add --write HOST:DISK --witness HOST");
     Some(Finding::notice(Cause::OneHost, note))
+}
+
+/// A notice if one host has the only vote of a cluster that is larger than a pair. The absent nodes are findings.
+fn of_sole_voter(survey: &Survey) -> Option<Finding> {
+    let status = &survey.status;
+    let configured_votes = status.members.iter().filter(|member| member.votes > 0).count();
+    if status.votes_expected != 1 || configured_votes <= 2 {
+        return None;
+    }
+    let node = status.members.iter().find(|member| member.role == Role::Voter)?.name.clone();
+    let what = format!("{node} has the only vote until another node is back: without it, the cluster needs a person");
+    Some(Finding::notice(Cause::SoleVoter { node }, Note::new(NoteKind::Lost, what).with("cluster-stat nodes")))
 }
 
 /// A notice for each member whose guests would wait for its watchdog, because it has no filters that close by themselves.

@@ -104,7 +104,12 @@ fn of_exposures(survey: &Survey, cause: Cause, all: &[Exposure]) -> Option<Findi
     let more = if others.is_empty() { String::new() } else { format!(", likewise {}", listed(&others, NAMES)) };
     let note = Note::new(NoteKind::Domain, format!("{first}{more}"));
 
-    let absent_voter = survey.absent_hosts().find(|host| situation.voters.contains(*host));
+    // The nodes that have handed their votes to the last host get them back when they return.
+    let has_handed_over = |host: &str| {
+        let members = &survey.status.members;
+        situation.voters.len() == 1 && members.len() > 2 && members.iter().any(|it| it.name == host && it.votes > 0)
+    };
+    let absent_voter = survey.absent_hosts().find(|host| situation.voters.contains(*host) || has_handed_over(host));
     let command = match &first.gap {
         // The finding about the absent voter has the command.
         Gap::Majority | Gap::Stall if absent_voter.is_some() => {

@@ -159,6 +159,9 @@ fn tell_forecast(situation: &Situation, node: &str) {
     for line in forecast.lines() {
         log(format_args!("without {node}: {}", clean(&line)));
     }
+    if forecast.stops.iter().any(|stop| stop.gap == Gap::Stall) {
+        log(format_args!("so do not cut the power of {node}: a shutdown or a reboot hands its vote over first"));
+    }
 }
 
 /// Refuses the maintenance of a host that has the only in-sync copy of a running domain's data.

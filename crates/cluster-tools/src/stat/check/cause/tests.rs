@@ -36,7 +36,7 @@ fn all_kinds() -> Vec<Cause> {
         DiskFailing { node }, DiskSilent { node }, DiskLocked { node }, Unflushed { node }, NoStorage { node },
         WrongDisk, DiskAway { group }, DiskUnknown { group }, GroupFull { group }, MetadataFull { group },
         BackupOverdue, BackupSuspect, BackupDamaged, BackupUnverified, Undelivered { program }, OldWebhook,
-        Failover { domain }, Unenrolled { domain }, OneHost, SlowFailover { node },
+        Failover { domain }, Unenrolled { domain }, OneHost, SoleVoter { node }, SlowFailover { node },
         NoAlerts, NoBackups, DaemonDown { node, daemon },
         DaemonHung { node, daemon },
         ; except Cause::Note { .. } | Cause::Defect { .. }

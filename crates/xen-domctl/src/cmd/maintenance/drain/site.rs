@@ -15,6 +15,8 @@ use nines_sys::child;
 use nines_sys::poll::Polling;
 
 const SSH: &str = "ssh -o BatchMode=yes -o ConnectTimeout=10 -o ServerAliveInterval=5";
+/// The file tells cluster-join that no node stays, so that it hands no vote over.
+const POWEROFF: &str = "touch /run/cluster/all-going-down 2>/dev/null; poweroff";
 /// The exit status of ssh when it has no connection.
 const NO_CONNECTION: i32 = 255;
 /// How long a host may take for an order that stops no guest.
@@ -75,7 +77,7 @@ pub fn power_off(stop: u64) -> anyhow::Result<Exit> {
 
     // This host is the last one, because its shutdown may tell the UPS to cut the power.
     log(format_args!("switching the hosts off"));
-    for (host, status) in on_each(&all[..others.len()], "poweroff", POWEROFF_TIMEOUT) {
+    for (host, status) in on_each(&all[..others.len()], POWEROFF, POWEROFF_TIMEOUT) {
         // A host that goes down may close the connection first.
         if answering.contains(&host) && !matches!(status, Some(0 | NO_CONNECTION)) {
             complain(host, "poweroff has failed");
@@ -85,7 +87,7 @@ pub fn power_off(stop: u64) -> anyhow::Result<Exit> {
         let status = client.status().ok()?;
         Some(status.members.iter().all(|it| it.name == status.node || it.state != MemberState::Member))
     });
-    let status = run(None, "poweroff", POWEROFF_TIMEOUT);
+    let status = run(None, POWEROFF, POWEROFF_TIMEOUT);
     anyhow::ensure!(status == Some(0), "{}: poweroff has failed", name(None));
     Ok(if is_clean { Exit::Ok } else { Exit::No })
 }
