@@ -21,5 +21,6 @@ grep -q '4004 ms have passed' "$tmp/join2.log" || fail "not the short bound: $(g
 
 echo 'the fenced host does not open'
 kill -CONT "$(daemon 1)"
-wait_for 10 grep -q 'resets it at once' "$tmp/join1.log"
+wait_for 10 grep -q 'has been fenced' "$tmp/join1.log"
+! wait "$(daemon 1)" || fail 'its daemon ends as if all were well'
 is_closed

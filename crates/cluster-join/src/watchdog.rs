@@ -112,16 +112,35 @@ fn negotiate_timeout(driver: &impl Driver, wanted: i32) -> anyhow::Result<i32> {
     Ok(if (1..timeout).contains(&early) { timeout - early } else { timeout })
 }
 
-/// Checks that the device can do what the cluster relies on, and sets its timeout. Returns how long it may go without
-/// being fed. A file that is not a watchdog, such as the FIFO of a test, is not checked.
-fn prepare(file: &File, timeout: Duration) -> anyhow::Result<Duration> {
-    let Some(options) = device::options(file)? else { return Ok(timeout) };
+#[derive(Debug, Clone, Copy)]
+struct Timeouts {
+    /// How long the device may go without being fed.
+    usual: Duration,
+    /// The shortest one that its driver takes, if that is known.
+    shortest: Option<Duration>,
+}
+
+impl Timeouts {
+    /// Whether opening the device brings the reset forward. That feeds it, so it must be known before.
+    fn is_worth_opening(self, closed_for_ms: u64) -> bool {
+        self.shortest.is_some_and(|shortest| closed_for_ms + ms(shortest) < ms(self.usual))
+    }
+}
+
+/// Checks that the device can do what the cluster relies on, and sets its timeout. A file that is not a watchdog, such as
+/// the FIFO of a test, is not checked.
+fn prepare(file: &File, path: &Path, timeout: Duration) -> anyhow::Result<Timeouts> {
+    let Some(options) = device::options(file)? else { return Ok(Timeouts { usual: timeout, shortest: None }) };
     ensure!(
         options & device::MAGIC_CLOSE != 0,
         "the driver disarms this watchdog when cluster-join is killed (no magic close): use another driver"
     );
     let real_timeout = negotiate_timeout(file, i32::try_from(timeout.as_secs())?)?;
-    Ok(Duration::from_secs(u64::try_from(real_timeout)?))
+    let shortest = if options & device::SETS_TIMEOUT == 0 { None } else { device::shortest_timeout(path) };
+    Ok(Timeouts {
+        usual: Duration::from_secs(u64::try_from(real_timeout)?),
+        shortest: shortest.map(Duration::from_secs),
+    })
 }
 
 impl Guard {
@@ -146,8 +165,8 @@ impl Guard {
              with nowayout=0"
         );
         let file = open(path).with_context(|| name.clone())?;
-        let real_timeout = match prepare(&file, timeout) {
-            Ok(real_timeout) => real_timeout,
+        let timeouts = match prepare(&file, path, timeout) {
+            Ok(timeouts) => timeouts,
             Err(error) if is_relied_on => return Err(error.context(name)),
             Err(error) => {
                 close(file).with_context(|| name.clone())?;
@@ -155,8 +174,8 @@ impl Guard {
             }
         };
 
-        if real_timeout < timeout {
-            let real_timeout = real_timeout.as_secs();
+        if timeouts.usual < timeout {
+            let real_timeout = timeouts.usual.as_secs();
             let timeout = timeout.as_secs();
             nines_cli::log(format_args!(
                 "{name}: resets the host after {real_timeout} s, and not after {timeout} s as in cluster.conf: a restart of \
@@ -173,7 +192,7 @@ impl Guard {
                 if realtime && let Err(error) = nines_sys::proc::run_realtime() {
                     nines_cli::log(format_args!("the watchdog is fed without real-time scheduling: {error}"));
                 }
-                feed(file, &path, real_timeout / 4, || clock.ms(), &orders)
+                feed(file, &path, timeouts, || clock.ms(), &orders)
             })
             .context("cannot start the thread that feeds the watchdog")?;
         Ok(Self { shared, clock, thread })
@@ -261,9 +280,11 @@ fn feed_once(file: &mut Option<File>, path: &Path) -> io::Result<()> {
     device.write_all(&[0])
 }
 
-/// The loop of the thread: feeds the device once in each `period`, as long as the orders allow.
-fn feed(file: File, path: &Path, period: Duration, now_ms: impl Fn() -> u64, shared: &Shared) -> io::Result<()> {
+/// The loop of the thread: feeds the device four times in each timeout, as long as the orders allow.
+fn feed(file: File, path: &Path, timeouts: Timeouts, now_ms: impl Fn() -> u64, shared: &Shared) -> io::Result<()> {
+    let period = timeouts.usual / 4;
     let mut file = Some(file);
+    let mut closed_at = 0;
     let mut was_fed = true;
     let mut orders = shared.orders();
     loop {
@@ -275,7 +296,13 @@ fn feed(file: File, path: &Path, period: Duration, now_ms: impl Fn() -> u64, sha
                 (End::Disarm, None) => close(open(path)?)?,
                 (End::Fire, Some(file)) => shorten(&file),
                 (End::HandOver, Some(file)) => lengthen(&file, until.saturating_sub(now)),
-                // A device that was closed stays closed, because opening would feed it.
+                (End::Fire, None) if timeouts.is_worth_opening(now.saturating_sub(closed_at)) => {
+                    let mut reopened = open(path)?;
+                    shorten(&reopened);
+                    // The short timeout counts from here.
+                    reopened.write_all(&[0])?;
+                }
+                // Otherwise a closed device stays closed, because opening would feed it.
                 (End::Fire | End::HandOver, None) => {}
             }
             return Ok(());
@@ -306,10 +333,11 @@ fn feed(file: File, path: &Path, period: Duration, now_ms: impl Fn() -> u64, sha
             if orders.end.is_some() {
                 continue;
             }
-        } else if now < until.saturating_add(CLOSE_TIMEOUT_MS) {
+        } else if file.is_some() && now < until.saturating_add(CLOSE_TIMEOUT_MS) {
             // The kernel counts closing the device as feeding it once more. So it is closed at once. If it were closed
             // only at the end of this process, the reset would come later than the other nodes expect.
             file = None;
+            closed_at = now;
         }
         let left = Duration::from_millis(until.saturating_sub(now_ms()).max(1));
         let wait = if now < until { period.min(left) } else { period };
@@ -323,6 +351,7 @@ mod tests {
     use nix::sys::stat::Mode;
     use nix::unistd::mkfifo;
     use std::io::Read;
+    use std::sync::atomic::{AtomicU64, Ordering};
 
     /// A driver that turns a timeout of `seconds` into `of(seconds)`, or refuses it.
     struct Fake {
@@ -455,6 +484,36 @@ mod tests {
         assert_eq!(read(&mut reader).last(), Some(&b'V'));
     }
 
+    const TEN_SECONDS: Timeouts = Timeouts { usual: Duration::from_secs(10), shortest: Some(Duration::from_secs(1)) };
+
+    /// Whether a device that has been closed for so long is opened again when it is fired.
+    fn is_opened_to_fire(timeouts: Timeouts, closed_for_ms: u64) -> bool {
+        const UNTIL_MS: u64 = 60_000;
+        let (_directory, path, mut reader) = fifo();
+        let device = open(&path).unwrap();
+        let shared = Shared { orders: Mutex::new(Orders { until_ms: UNTIL_MS, end: None }), changed: Condvar::new() };
+        let time = AtomicU64::new(UNTIL_MS);
+
+        thread::scope(|scope| {
+            let feeder = scope.spawn(|| feed(device, &path, timeouts, || time.load(Ordering::SeqCst), &shared));
+            while !matches!(reader.read(&mut [0]), Ok(0)) {
+                thread::yield_now();
+            }
+            time.store(UNTIL_MS + closed_for_ms, Ordering::SeqCst);
+            shared.orders().end = Some(End::Fire);
+            shared.changed.notify_all();
+            feeder.join().unwrap().unwrap();
+        });
+        !read(&mut reader).is_empty()
+    }
+
+    #[test]
+    fn a_closed_device_is_fired_only_if_that_resets_the_host_sooner() {
+        assert!(is_opened_to_fire(TEN_SECONDS, 4000));
+        assert!(!is_opened_to_fire(TEN_SECONDS, 9000));
+        assert!(!is_opened_to_fire(Timeouts { shortest: None, ..TEN_SECONDS }, 4000));
+    }
+
     /// Lets one feeding begin in time, and end `late_ms` after the deadline. Then disarms the device. Returns the
     /// thread's result, and what the device has got after that feeding.
     fn disarm_after_a_late_feeding(late_ms: u64) -> (Result<(), String>, Vec<u8>) {
@@ -466,7 +525,7 @@ mod tests {
         let now_ms = move || next_reading.replace(UNTIL_MS + late_ms);
 
         let result = thread::scope(|scope| {
-            let feeder = scope.spawn(|| feed(device, Path::new("pipe"), Duration::from_secs(60), now_ms, &shared));
+            let feeder = scope.spawn(|| feed(device, Path::new("pipe"), TEN_SECONDS, now_ms, &shared));
             reader.read_exact(&mut [0]).unwrap();
             shared.orders().end = Some(End::Disarm);
             shared.changed.notify_all();

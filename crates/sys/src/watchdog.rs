@@ -27,6 +27,8 @@ mod ioctl {
 
 /// Closing the device disarms it only after a `V` was written (`WDIOF_MAGICCLOSE`).
 pub const MAGIC_CLOSE: u32 = 0x0100;
+/// The timeout can be set (`WDIOF_SETTIMEOUT`).
+pub const SETS_TIMEOUT: u32 = 0x0080;
 
 /// The driver's options, or `None` for a file that is not a watchdog.
 ///
@@ -79,14 +81,27 @@ pub fn pretimeout(file: &File) -> io::Result<i32> {
 /// Returns false if sysfs does not know the device.
 #[must_use]
 pub fn cannot_be_stopped(path: &Path) -> bool {
+    attribute(path, "nowayout").is_some_and(|text| text.trim() == "1")
+}
+
+/// The shortest timeout that the driver takes, in seconds. Linux shows it since version 5.14.
+#[must_use]
+pub fn shortest_timeout(path: &Path) -> Option<u64> {
+    let seconds: u64 = attribute(path, "min_timeout")?.trim().parse().ok()?;
+    // A driver without a limit has 0 there.
+    Some(seconds.max(1))
+}
+
+/// The text of the device's file `name` in sysfs.
+fn attribute(path: &Path, name: &str) -> Option<String> {
     // If stat(2) fails, the device cannot be opened either, so the result does not matter.
     let device = fs::metadata(path).map_or(0, |metadata| metadata.rdev());
     let place = match (major(device), minor(device)) {
         // /dev/watchdog is the legacy node of watchdog0. It has its own device number, 10:130.
-        (10, 130) => "/sys/class/watchdog/watchdog0/nowayout".to_owned(),
-        (major, minor) => format!("/sys/dev/char/{major}:{minor}/nowayout"),
+        (10, 130) => format!("/sys/class/watchdog/watchdog0/{name}"),
+        (major, minor) => format!("/sys/dev/char/{major}:{minor}/{name}"),
     };
-    fs::read_to_string(place).is_ok_and(|text| text.trim() == "1")
+    fs::read_to_string(place).ok()
 }
 
 #[cfg(test)]
@@ -97,6 +112,7 @@ mod tests {
     fn a_file_that_is_not_a_watchdog_is_recognized() {
         let null = File::open("/dev/null").unwrap();
         assert_eq!(options(&null).unwrap(), None);
+        assert_eq!(shortest_timeout(Path::new("/dev/null")), None);
         assert!(set_timeout(&null, 5).is_err());
         assert!(timeout(&null).is_err() && pretimeout(&null).is_err());
         assert!(!cannot_be_stopped(Path::new("/dev/null")) && !cannot_be_stopped(Path::new("/nonexistent")));

@@ -525,7 +525,7 @@ impl World {
                 Action::Exit(why) => {
                     self.trace.note(self.time, || format!("n{id} ends: {why}"));
                     self.counts.increment("nodes told to end");
-                    self.power_cut(id);
+                    self.exit_for_good(id);
                 }
             }
         }

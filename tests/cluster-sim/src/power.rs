@@ -16,6 +16,9 @@ use crate::world::{Happening, World};
 /// By how much a daemon may be late when it stops feeding its watchdog. The cluster's time bound allows for this.
 const DECIDE: u64 = SECOND;
 
+/// The timeout of a watchdog that is fired.
+const SHORTEST_TIMEOUT: u64 = SECOND;
+
 /// If a majority has heard a node for this time, the node must not be fenced.
 const HEARD: u64 = 3 * SECOND;
 
@@ -111,6 +114,23 @@ impl World {
             watchdog.fires = watchdog.fires.max(watchdog.until);
             self.schedule_reset(id);
         }
+    }
+
+    /// A daemon that may count as fenced fires its watchdog, and the host runs on until the reset. Any other host is
+    /// rebooted by its administrator.
+    pub(crate) fn exit_for_good(&mut self, id: u64) {
+        let host = self.host(id);
+        let Some(daemon) = &host.daemon else { return };
+        let has_watchdog = host.watchdog.is_some_and(|watchdog| watchdog.run == daemon.run);
+        if !has_watchdog || !daemon.engine.may_count_as_fenced() {
+            return self.power_cut(id);
+        }
+        self.lose_daemon(id);
+        let fires = self.time + SHORTEST_TIMEOUT + self.reset_time();
+        if let Some(watchdog) = self.host(id).watchdog.as_mut() {
+            watchdog.fires = watchdog.fires.min(fires);
+        }
+        self.schedule_reset(id);
     }
 
     /// How long this reset takes, chosen at random.

@@ -370,5 +370,5 @@ fn a_host_that_finds_a_leak_too_late_to_say_so_is_reset_before_the_short_bound()
     world.unplug(id);
     world.add_leak(id);
     is_taken_over_between(&mut world, id, 6500, 7300);
-    expect(&world, world.counts.get("nodes told to end") == 1);
+    expect(&world, world.counts.get("nodes told to end") == 1 && world.counts.get("watchdog resets") == 1);
 }
