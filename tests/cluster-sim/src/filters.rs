@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_conf::{Bound, NodeId};
-use cluster_engine::engine::{Deadline, FilterFault};
+use cluster_engine::engine::{Deadline, FilterFault, Inspection};
 
 use crate::check::Fencing;
 use crate::clock::MS;
@@ -60,7 +60,7 @@ impl World {
                 filters.write(Variable { run, until: u64::MAX });
                 filters.attached = None;
             }
-            Deadline::Inspect(_) => self.inspect(id, run),
+            Deadline::Inspect(inspection) => self.inspect(id, run, inspection),
         }
 
         // A device that lies has a host fenced that knows nothing of it.
@@ -80,10 +80,11 @@ impl World {
         self.check.record(verdict);
     }
 
-    fn inspect(&mut self, id: u64, run: u64) {
+    fn inspect(&mut self, id: u64, run: u64, inspection: &Inspection) {
         let refuses = self.faults.dead_devices && self.extra_random.one_in(3);
         let filters = &mut self.host(id).filters;
-        if !refuses || filters.attached.is_some() {
+        let may_begin = !refuses && !inspection.is_inherited;
+        if may_begin || filters.attached.is_some() {
             let is_written = filters.written.run == run;
             filters.attached = Some(if is_written { filters.written } else { Variable { run, until: 0 } });
         }

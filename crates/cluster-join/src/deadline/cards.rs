@@ -15,8 +15,9 @@ use nix::libc::ENODEV;
 
 use crate::seal_filter::Host;
 
-/// The seal of `scripts/dist/seal` has the preference before, and the same handle.
 const PREFERENCE: u16 = 2;
+/// That of `scripts/dist/seal`, whose filters have the same handle.
+const PREFERENCE_OF_SEAL: u16 = 1;
 const HANDLE: u32 = 0x5ea1;
 
 /// The programs that the kernel has loaded for these addresses.
@@ -47,6 +48,22 @@ impl Cards {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(BTreeSet::new()),
             Err(error) => Err(error).with_context(|| self.list.display().to_string()),
         }
+    }
+
+    /// The listed NICs on which another filter could pass a frame before ours sees it.
+    pub fn with_other_filters(&self) -> anyhow::Result<BTreeSet<u32>> {
+        let mut control = TrafficControl::open().context("netlink")?;
+        let mut found = BTreeSet::new();
+        for card in self.listed()? {
+            for direction in [Direction::Out, Direction::In] {
+                for preference in [PREFERENCE_OF_SEAL, PREFERENCE] {
+                    if control.has_other_filter(Place { preference, ..place(card, direction) }).context("netlink")? {
+                        found.insert(card);
+                    }
+                }
+            }
+        }
+        Ok(found)
     }
 
     /// Gives these NICs and the listed ones their filters. Replacing a filter costs no more than looking at it.

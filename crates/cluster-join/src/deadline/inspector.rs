@@ -1,7 +1,7 @@
 //! One inspection: mends the filters, and finds out whether they would cut this host off.
 //!
 //! The filters are mended each time, which starts no program. The hook starts a dozen, so its answer is kept for a while,
-//! unless the interfaces, the addresses or the foreign locks have changed.
+//! unless its [`Circumstances`] have changed.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,10 +14,11 @@ use anyhow::Context;
 use cluster_engine::engine::{FilterFault, Inspection};
 use nines_sys::bpf::Variable;
 use nix::ifaddrs::getifaddrs;
-use nix::net::if_::if_nametoindex;
+use nix::net::if_::{InterfaceFlags, if_nametoindex};
 
 use super::cards::Cards;
 use super::trial::{self, Answer};
+use super::ways_out;
 use crate::seal_filter::{Host, is_guest_port};
 
 /// An answer is kept for so many times as long as it took, so the hook gets a hundredth of a CPU.
@@ -26,18 +27,25 @@ const LONGEST_KEEP: Duration = Duration::from_secs(60);
 /// When the lease has ended, an answer may be this old.
 const URGENT_KEEP: Duration = Duration::from_secs(5);
 
+const NOTHING_INHERITED: &str = "the earlier run has left no filters";
+
 /// What the hook's answer depends on, as far as it is cheap to see.
 #[derive(Debug, PartialEq, Eq)]
 struct Circumstances {
     /// Without the guests' ports, which come and go.
     interfaces: BTreeSet<String>,
+    /// A NIC on USB is a leak only while it is up.
+    interfaces_up: BTreeSet<String>,
     own_addresses: BTreeSet<IpAddr>,
+    ways_out: BTreeSet<String>,
+    cards_with_other_filters: BTreeSet<u32>,
     facts: Vec<String>,
 }
 
 impl Circumstances {
-    fn read(inspection: &Inspection) -> anyhow::Result<Self> {
+    fn read(inspection: &Inspection, cards: &Cards) -> anyhow::Result<Self> {
         let mut interfaces = BTreeSet::new();
+        let mut interfaces_up = BTreeSet::new();
         let mut own_addresses = BTreeSet::new();
         for entry in getifaddrs().context("cannot list the interfaces")? {
             if is_guest_port(&entry.interface_name) {
@@ -47,10 +55,20 @@ impl Circumstances {
                 own_addresses.extend(address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip())));
                 own_addresses.extend(address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())));
             }
+            if entry.flags.contains(InterfaceFlags::IFF_UP) {
+                interfaces_up.insert(entry.interface_name.clone());
+            }
             interfaces.insert(entry.interface_name);
         }
         let addresses = inspection.addresses.iter().map(|address| format!("address {address}"));
-        Ok(Self { interfaces, own_addresses, facts: addresses.chain(inspection.foreign.iter().cloned()).collect() })
+        Ok(Self {
+            interfaces,
+            interfaces_up,
+            own_addresses,
+            ways_out: ways_out::list(Path::new("/sys")),
+            cards_with_other_filters: cards.with_other_filters()?,
+            facts: addresses.chain(inspection.foreign.iter().cloned()).collect(),
+        })
     }
 
     /// What closed filters still pass. The nodes' addresses count, because a NIC may lose its own with its link.
@@ -89,12 +107,15 @@ impl Inspector {
     }
 
     pub fn inspect(&mut self, inspection: &Inspection) -> Result<(), FilterFault> {
+        let has_filters = !self.cards.listed().map_err(|error| unfit(&error))?.is_empty();
+        if inspection.is_inherited && !has_filters {
+            return Err(FilterFault::Unfit(NOTHING_INHERITED.into()));
+        }
         let deadline = match &*self.deadline {
             Ok(deadline) => deadline,
             Err(error) => return Err(FilterFault::Unfit(format!("the kernel gives no BPF map: {error}"))),
         };
-        let circumstances = Circumstances::read(inspection).map_err(|error| unfit(&error))?;
-        let has_filters = !self.cards.listed().map_err(|error| unfit(&error))?.is_empty();
+        let circumstances = Circumstances::read(inspection, &self.cards).map_err(|error| unfit(&error))?;
         let host = circumstances.host(inspection);
 
         let is_fresh = |kept: &Kept| {
@@ -135,4 +156,20 @@ impl Inspector {
 
 fn indexes(cards: &[String]) -> anyhow::Result<BTreeSet<u32>> {
     cards.iter().map(|card| if_nametoindex(card.as_str()).with_context(|| card.clone())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_that_has_inherited_no_filters_gets_none() {
+        let directory = tempfile::tempdir().unwrap();
+        let socket = directory.path().join("join.sock");
+        let mut inspector = Inspector::new(directory.path().join("seal"), &socket, Arc::new(Variable::new()));
+        let inspection =
+            Inspection { addresses: Vec::new(), foreign: Vec::new(), is_urgent: false, is_inherited: true };
+        assert_eq!(inspector.inspect(&inspection), Err(FilterFault::Unfit(NOTHING_INHERITED.into())));
+        assert!(inspector.kept.is_none());
+    }
 }

@@ -7,6 +7,7 @@
 mod cards;
 mod inspector;
 mod trial;
+mod ways_out;
 
 use std::io;
 use std::path::{Path, PathBuf};

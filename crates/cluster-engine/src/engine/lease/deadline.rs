@@ -49,6 +49,9 @@ pub struct Inspection {
     pub foreign: Vec<String>,
     /// The lease has ended, so an old answer of the hook will not do.
     pub is_urgent: bool,
+    /// Only take over from an earlier run. A host without filters has the long bound, and may be one of a pair, whose fence
+    /// agents they would cut off. A host with filters may have the short bound, so a new NIC needs them too.
+    pub is_inherited: bool,
 }
 
 /// Why a host cannot have the short bound.
@@ -282,7 +285,9 @@ impl Leases {
         }
         self.filters.inspection = Some(RunningInspection { began: now.ms, is_outdated: false });
         let addresses = view.addresses.values().flatten().cloned().collect();
-        Some(Action::Deadline(Deadline::Inspect(Inspection { addresses, foreign: view.foreign_holdings(), is_urgent })))
+        let is_inherited = self.filters.record == Record::Inherited;
+        let inspection = Inspection { addresses, foreign: view.foreign_holdings(), is_urgent, is_inherited };
+        Some(Action::Deadline(Deadline::Inspect(inspection)))
     }
 
     /// Handles the result of an inspection. Returns the bound to record, if the log needs a call. `actions` must be
