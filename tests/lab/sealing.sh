@@ -18,7 +18,7 @@ work_is_fenced
 hand_over
 twin
 END
-fencing=watchdog bound=19 more_programs=xen-standby
+fencing=watchdog bound=20 more_programs=xen-standby
 
 setup() {
     hosts_up 2
@@ -103,8 +103,8 @@ all_stopped() {
     start frames "$LAB" net python3 "$top/tests/lib/python/leaks.py" aa:00:0a:00:00:0a "$(ports)"
     wait_for 3 grep -x guest "$tmp/frames"
     end "$pid"
-    # The bound is the test. The watchdog needs at least 22 s.
-    sleep $((1 + bound - ($(now) - marked) / 1000))
+    # The bound is the test. It has 2 s for a slow clock, which this host lacks. The watchdog needs at least 22 s.
+    sleep $((bound - ($(now) - marked) / 1000))
     start frames "$LAB" net python3 "$top/tests/lib/python/leaks.py" aa:00:0a:00:00:0a "$(ports)"
     listener=$pid
     ! "$LAB" status | grep "^$here	off" || fail 'the host is off already, so this shows nothing'

@@ -272,7 +272,7 @@ loses_power_and_is_fenced() {
         measured_fencing
     else
         measured fencing $(($(now) - marked))
-        # The short bound is 19 s from its last heartbeat.
+        # The short bound is 20 s from its last heartbeat.
         [ $(($(now) - marked)) -ge 16000 ] || fail 'it counts as fenced before its filters could close'
         fencings_of "$1" | tail -n 1 | grep watchdog || fail "not fenced by its watchdog: $(fencings_of "$1")"
     fi

@@ -16,11 +16,13 @@ use crate::Conf;
 pub const DECIDE_TIME: Duration = Duration::from_millis(1000);
 /// The longest time from the watchdog's timeout until the machine writes nothing more.
 const RESET_TIME: Duration = Duration::from_millis(1000);
-/// The part of the short bound that follows the filters' deadline. It is for frames that are queued already, and for
-/// [`FILTER_LATENESS`].
-const QUEUE_TIME: Duration = Duration::from_millis(1000);
-/// By how much the filters may close late, because a time daemon slows the only clock that they can read.
-pub const FILTER_LATENESS: Duration = Duration::from_millis(700);
+/// The least part of the short bound that follows the filters' deadline.
+const LEAST_FILTER_MARGIN: Duration = Duration::from_millis(1000);
+/// The time for the frames that are queued already when the filters close.
+const QUEUE_TIME: Duration = Duration::from_millis(300);
+/// The lowest speed of the only clock that the filters can read, in thousandths. adjtimex(2) lets a time daemon take a
+/// tenth off by the tick, and a little more by the frequency.
+const SLOWEST_SPEED: u32 = 899;
 /// The largest error of a clock that no time daemon corrects, in parts per million.
 const DRIFT_PPM: u32 = 1000;
 /// If both nodes of a pair want to fence each other, the node with the higher id waits this long, so that one survives.
@@ -109,16 +111,38 @@ impl Bound {
         self.grace.max(self.watchdog / 2)
     }
 
-    /// As [`Self::after_lease`], for the time until nothing leaves a host whose filters are in place.
+    /// As [`Self::after_lease`], for the time until nothing leaves a host whose filters are in place. The long bound
+    /// holds for that host too, so this is never longer.
     #[must_use]
     pub fn short_after_lease(&self) -> Duration {
-        let sum = self.lease + self.until_filters_close() + QUEUE_TIME;
-        sum + sum * DRIFT_PPM / 1_000_000
+        let deadline = self.lease + self.until_filters_close();
+        let by_slowest_clock = deadline * 1000 / SLOWEST_SPEED;
+        let sum = (deadline + LEAST_FILTER_MARGIN).max(by_slowest_clock + QUEUE_TIME);
+        (sum + sum * DRIFT_PPM / 1_000_000).min(self.after_lease())
     }
 
     /// As [`Self::after_election`], for such a host.
     #[must_use]
     pub fn short_after_election(&self) -> Duration {
         self.short_after_lease() + self.lease + self.lease * DRIFT_PPM / 1_000_000
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_grace(seconds: u64) -> Bound {
+        let [lease, grace, watchdog] = [1, seconds, 10].map(Duration::from_secs);
+        Bound { lease, grace, decide: DECIDE_TIME, watchdog, reset: RESET_TIME }
+    }
+
+    #[test]
+    fn the_short_bound_allows_for_the_slowest_clock_and_never_exceeds_the_long_one() {
+        assert_eq!(with_grace(5).short_after_lease().as_millis(), 7007);
+        assert_eq!(with_grace(60).short_after_lease().as_millis(), 68_221);
+        let longest = with_grace(600);
+        assert_eq!(longest.short_after_lease(), longest.after_lease());
+        assert_eq!(longest.short_after_election(), longest.after_election());
     }
 }

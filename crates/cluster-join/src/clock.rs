@@ -5,14 +5,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster_conf::bound::FILTER_LATENESS;
 use cluster_engine::engine::Now;
 use cluster_engine::ms;
 use nix::time::{ClockId, clock_gettime};
-
-/// The lowest speed of `CLOCK_BOOTTIME` that adjtimex(2) allows, in thousandths: a tenth less by the tick, and a little
-/// less by the frequency.
-const SLOWEST_SPEED: u32 = 899;
 
 /// The longest time for which this host is known to have been suspended, in nanoseconds.
 static SUSPENDED: AtomicU64 = AtomicU64::new(0);
@@ -41,11 +36,6 @@ fn since_boot() -> u64 {
     ms(Duration::from_nanos(read(ClockId::CLOCK_MONOTONIC_RAW) + suspended))
 }
 
-/// The time on `CLOCK_BOOTTIME` to wait for `left`. At any speed of that clock, it ends within [`FILTER_LATENESS`] of that.
-fn slewed(left: Duration) -> Duration {
-    left.min((left + FILTER_LATENESS) * SLOWEST_SPEED / 1000)
-}
-
 impl Clock {
     #[must_use]
     pub fn start() -> Self {
@@ -63,12 +53,13 @@ impl Clock {
     }
 
     /// Converts a time of this clock to nanoseconds of `CLOCK_BOOTTIME`. A BPF program can read no clock that is not slewed.
+    /// The short bound allows for that.
     #[must_use]
     pub fn boot_time(self, at_ms: u64) -> u64 {
         // In this order, a thread that is held up between the two gets an earlier time, and never a later one.
         let boot_time = read(ClockId::CLOCK_BOOTTIME);
         match at_ms.checked_sub(self.ms()) {
-            Some(left_ms) => boot_time.saturating_add(nanoseconds(slewed(Duration::from_millis(left_ms)))),
+            Some(left_ms) => boot_time.saturating_add(nanoseconds(Duration::from_millis(left_ms))),
             None => 0,
         }
     }
@@ -79,11 +70,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_time_daemon_delays_a_deadline_beyond_its_margin() {
-        let usual = Duration::from_secs(6);
-        assert_eq!(slewed(usual), usual);
-        for left in [1, 6, 26, 600].map(Duration::from_secs) {
-            assert!(slewed(left) * 1000 / SLOWEST_SPEED <= left + FILTER_LATENESS, "{left:?}");
-        }
+    fn a_distant_deadline_is_not_brought_forward() {
+        let clock = Clock::start();
+        let before = read(ClockId::CLOCK_BOOTTIME);
+        let left = Duration::from_nanos(clock.boot_time(600_000) - before);
+        assert!((590..610).contains(&left.as_secs()), "{left:?}");
     }
 }

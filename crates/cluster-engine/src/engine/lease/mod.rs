@@ -38,7 +38,8 @@
 //!    hung kernel forwards nothing, so no program has to act.
 //! 5. The host sets the deadline to `Bound::until_filters_close` after the end of a lease that proves it a member. That
 //!    is a point in time, so a daemon that is held up before it writes it extends nothing. A fenced host gets no such
-//!    lease again, so its filters stay closed.
+//!    lease again, so its filters stay closed. A time daemon may slow their clock, so the bound has what the slowest
+//!    one adds.
 //! 6. The host opens them without a lease only after the log has dropped its record (`deadline.rs`). A fencing by the
 //!    short bound cannot follow that entry: the log takes no call of a lost node, and the node's return ends its fencing.
 //!
