@@ -32,10 +32,6 @@ use crate::seal::Hook;
 use crate::watchdog::Guard;
 use crate::writer::{Done, Job, Writer};
 
-/// How long a stopping daemon keeps running to hand the leadership over to another node.
-const HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long it keeps running to announce its restart, if that gains time. An election or a slow disk may lie in between.
-const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the greeting for new sessions is renewed, because the facts in it change.
 const HELLO_INTERVAL_MS: u64 = 50;
 /// The retry interval for a write that failed because the disk is full.
@@ -239,7 +235,7 @@ impl Daemon {
         log(format_args!("stopping"));
         let now = self.now();
         self.engine.step(now, Event::Stop);
-        Instant::now() + if self.engine.restarts_long() { ANNOUNCE_TIMEOUT } else { HANDOVER_TIMEOUT }
+        Instant::now() + self.engine.ending_timeout()
     }
 
     /// Gives the input of a turn to the engine.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_conf::{Bound, NodeId};
-use cluster_engine::engine::{Deadline, FilterFault, Inspection};
+use cluster_engine::engine::{Deadline, Event, FilterFault, Inspection};
 
 use crate::check::Fencing;
 use crate::clock::MS;
@@ -133,6 +133,15 @@ impl World {
         self.lose_daemon(id);
         let boot = self.host(id).boot;
         self.after(ms * MS, Happening::Start { host: id, boot });
+    }
+
+    /// Tells the daemon to end, and gives it all the time that it asks for. No other one starts.
+    pub fn stop_daemon(&mut self, id: u64) {
+        self.step(id, Event::Stop);
+        let Some(daemon) = &self.hosts[at(id)].daemon else { return };
+        let timeout_ms = cluster_engine::ms(daemon.engine.ending_timeout());
+        self.run_for(timeout_ms);
+        self.hand_watchdog_over(id, Self::lose_daemon);
     }
 
     /// The host gets a NIC that takes no filter.

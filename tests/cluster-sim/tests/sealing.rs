@@ -244,9 +244,12 @@ fn an_announced_restart_has_its_time_while_the_third_node_is_off() {
 
 /// Three hosts with the times of cluster-setup and filters that close by themselves. Each has the lock of a guest.
 fn with_filters(seed: u64) -> World {
+    with_filters_and_grace(seed, Duration::from_secs(5))
+}
+
+fn with_filters_and_grace(seed: u64, quorum_grace: Duration) -> World {
     let mut plan = Plan::with(seed, 3, Faults::none());
     let timeout = Duration::from_secs(10);
-    let quorum_grace = Duration::from_secs(5);
     plan.conf.watchdog = Some(Watchdog { device: "/dev/watchdog".into(), timeout, quorum_grace });
     let mut world = World::scripted(Plan { has_filters: true, ..plan.sealing() }, true);
     world.run_for(5000);
@@ -371,4 +374,14 @@ fn a_host_that_finds_a_leak_too_late_to_say_so_is_reset_before_the_short_bound()
     world.add_leak(id);
     is_taken_over_between(&mut world, id, 6500, 7300);
     expect(&world, world.counts.get("nodes told to end") == 1 && world.counts.get("watchdog resets") == 1);
+}
+
+#[test]
+fn a_daemon_without_a_grace_waits_for_slow_disks_to_open_its_filters_before_it_ends() {
+    let mut world = with_filters_and_grace(6, Duration::ZERO);
+    let id = follower(&world);
+    (1..=3).filter(|other| *other != id).for_each(|other| world.stall_disk(other, 800));
+    world.stop_daemon(id);
+    world.run_for(6500);
+    expect(&world, nobody_was_reset(&world) && !world.are_filters_closed(id));
 }

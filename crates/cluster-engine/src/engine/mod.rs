@@ -46,6 +46,7 @@ mod way_back;
 
 use calls::Calls;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use cluster_conf::NodeId;
 use cluster_conf::job::{End, Job};
@@ -72,6 +73,11 @@ pub use input::{Sources, read_input};
 pub use lease::{Deadline, FilterFault, Inspection, Reset, SealCall, Verb, Watchdog};
 pub use probe::Probe;
 pub use shorten::LogLength;
+
+/// How long a stopping daemon keeps running to hand the leadership over to another node.
+const HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long it keeps running to announce its restart, if that gains time. An election or a slow disk may lie in between.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -250,10 +256,15 @@ impl Engine {
         self.view.leads() || self.leases.is_disarming(&self.view) || !self.calls.is_idle()
     }
 
-    /// Whether this host's watchdog gets more time once the end of the daemon is in the log.
+    /// For how long the daemon may go on after [`Event::Stop`]. It is worth waiting for the log if that gives the watchdog
+    /// more time, or opens the filters.
     #[must_use]
-    pub fn restarts_long(&self) -> bool {
-        self.view.restarts_long()
+    pub fn ending_timeout(&self) -> Duration {
+        if self.view.restarts_long() || self.leases.withdraws_short_bound() {
+            ANNOUNCE_TIMEOUT
+        } else {
+            HANDOVER_TIMEOUT
+        }
     }
 
     /// Whether the client of this connection holds a lock or a key, or has an undecided call that may give it one.

@@ -190,6 +190,11 @@ impl Leases {
         self.filters.is_short()
     }
 
+    /// Whether the filters would still close, because the log has not applied the withdrawal of the short bound.
+    pub fn withdraws_short_bound(&self) -> bool {
+        self.filters.record == Record::Withdrawn
+    }
+
     /// Why this host must withdraw the short bound now, if it must.
     pub fn short_bound_lapses(&self, now: Now, view: &View) -> Option<&'static str> {
         if !self.filters.is_short() {
