@@ -385,3 +385,20 @@ fn a_daemon_without_a_grace_waits_for_slow_disks_to_open_its_filters_before_it_e
     world.run_for(6500);
     expect(&world, nobody_was_reset(&world) && !world.are_filters_closed(id));
 }
+
+#[test]
+fn a_stall_before_a_new_leaders_first_commit_does_not_close_its_filters() {
+    for seed in 0..3 {
+        let mut world = with_filters(seed);
+        let former = (1..=3).find(|id| world.leads(*id)).unwrap();
+        world.cut_power(former);
+        let elected = (0..5000).find_map(|_| {
+            world.run_for(1);
+            (1..=3).find(|id| world.leads(*id))
+        });
+        let leader = elected.unwrap();
+        world.stall_disk(6 - former - leader, 30_000);
+        world.run_for(20_000);
+        expect(&world, world.leads(leader) && !world.are_filters_closed(leader));
+    }
+}

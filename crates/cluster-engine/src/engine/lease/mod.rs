@@ -39,7 +39,7 @@
 //! 5. The host sets the deadline to `Bound::until_filters_close` after the end of a lease that proves it a member. That
 //!    is a point in time, so a daemon that is held up before it writes it extends nothing. A fenced host gets no such
 //!    lease again, so its filters stay closed. A time daemon may slow their clock, so the bound has what the slowest
-//!    one adds.
+//!    one adds. `standing.rs` shows when a leader's own lease is such a proof.
 //! 6. The host opens them without a lease only after the log has dropped its record (`deadline.rs`). A fencing by the
 //!    short bound cannot follow that entry: the log takes no call of a lost node, and the node's return ends its fencing.
 //!
@@ -50,6 +50,7 @@ mod arming;
 mod deadline;
 mod grace;
 mod seal;
+mod standing;
 mod succession;
 
 use std::collections::BTreeMap;

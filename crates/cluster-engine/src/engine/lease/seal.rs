@@ -116,11 +116,11 @@ impl Leases {
 
     /// The end of the last lease that proves that this host is not fenced. A leader grants a lease only to a member. But its
     /// own lease needs only echoes, and its log may have a fencing that it has not applied. That is settled once it has
-    /// committed an entry of its own term.
+    /// committed an entry of its own term, or sooner: see `standing.rs`.
     pub(super) fn proven_until(&self, now: Now, view: &View) -> Option<u64> {
         let granted = self.granted.map(|stamp| stamp + view.token_ms);
-        let has_committed = view.raw.raft.apply_to_current_term() && view.admitted() && view.is_member(view.me());
-        if has_committed { granted.max(self.leader_lease(now, view)) } else { granted }
+        let is_settled = view.admitted() && view.is_member(view.me()) && view.leader_knows_its_standing();
+        if is_settled { granted.max(self.leader_lease(now, view)) } else { granted }
     }
 
     pub(super) fn is_proven_member(&self, now: Now, view: &View) -> bool {
