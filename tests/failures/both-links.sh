@@ -5,7 +5,7 @@ if has_switch; then
     is_off_before_the_start
 else
     wait_for 30 stands "up: on $other"
-    has_seal "$here" || has_filters "$here" || fail 'the domain runs twice'
+    has_seal "$here" || drops_frames "$here" || fail 'the domain runs twice'
 fi
 comes_back "$other"
 cables join "$here"

@@ -236,6 +236,16 @@ is_off_before_the_start() {
 has_seal() { on "$1" 'dmesg | grep "this host is" | tail -n 1 | grep "is sealed"'; }
 # has_filters HOST: those that close by themselves.
 has_filters() { on "$1" '[ -s /run/cluster/cluster-join.filters ]'; }
+# drops_frames HOST: the filters of both its NICs are closed. A broadcast reaches them even without a link.
+drops_frames() {
+    # shellcheck disable=SC2016 # for the host's shell
+    on "$1" 'dropped() { tc -s qdisc show dev "$card" ingress | grep -o "dropped [0-9]*"; }
+        for card in eth0 eth1; do
+            before=$(dropped) || exit 1
+            ping -b -c 1 -W 0.1 -I "$card" 255.255.255.255 >/dev/null 2>&1 || :
+            [ "$(dropped)" != "$before" ] || exit 1
+        done'
+}
 # cables cut|join HOST
 cables() { "$LAB" "$1" "$2" eth1 && "$LAB" "$1" "$2" eth0; }
 

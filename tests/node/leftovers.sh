@@ -41,3 +41,19 @@ for statuses in 1:0 0:1 127:1; do
     chmod +x "$tmp/bin/pidof"
     fails "${statuses#*:}" sh "$tmp/prerm" remove
 done
+
+echo 'a downgrade waits for as long as cluster-join keeps its filters'
+mkdir "$tmp/cluster" "$tmp/waiting"
+sed 's/@SCRIPT@/prerm/; s/@PART@/cluster/; s|/run/cluster|'"$tmp/cluster"'|g' "${scripts%/*}/maintainer-script" >"$tmp/prerm"
+echo 2 >"$tmp/cluster/cluster-join.filters"
+printf '#!/bin/sh\nexit 0\n' >"$tmp/waiting/pidof"
+printf '#!/bin/sh\nexit 1\n' | tee "$tmp/waiting/tc" >"$tmp/waiting/dpkg"
+cat >"$tmp/waiting/sleep" <<END
+#!/bin/sh
+echo >>"$tmp/seconds"
+[ "\$(wc -l <"$tmp/seconds")" -lt 35 ] || rm "$tmp/cluster/cluster-join.filters"
+END
+chmod +x "$tmp"/waiting/*
+fails 0 env PATH="$tmp/waiting:$PATH" sh "$tmp/prerm" upgrade 0.6.0
+equal 'the seconds of the wait' "$(wc -l <"$tmp/seconds")" 35
+grep -q 'waiting until cluster-join' "$tmp/err" || fail 'it does not say for what it waits'
