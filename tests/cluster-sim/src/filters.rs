@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_conf::{Bound, NodeId};
-use cluster_engine::engine::{Deadline, FilterFault};
+use cluster_engine::engine::{Deadline, Event, FilterFault, Inspection};
 
 use crate::check::Fencing;
 use crate::clock::MS;
@@ -60,7 +60,7 @@ impl World {
                 filters.write(Variable { run, until: u64::MAX });
                 filters.attached = None;
             }
-            Deadline::Inspect(_) => self.inspect(id, run),
+            Deadline::Inspect(inspection) => self.inspect(id, run, inspection),
         }
 
         // A device that lies has a host fenced that knows nothing of it.
@@ -80,10 +80,11 @@ impl World {
         self.check.record(verdict);
     }
 
-    fn inspect(&mut self, id: u64, run: u64) {
+    fn inspect(&mut self, id: u64, run: u64, inspection: &Inspection) {
         let refuses = self.faults.dead_devices && self.extra_random.one_in(3);
         let filters = &mut self.host(id).filters;
-        if !refuses || filters.attached.is_some() {
+        let may_begin = !refuses && !inspection.is_inherited;
+        if may_begin || filters.attached.is_some() {
             let is_written = filters.written.run == run;
             filters.attached = Some(if is_written { filters.written } else { Variable { run, until: 0 } });
         }
@@ -132,6 +133,15 @@ impl World {
         self.lose_daemon(id);
         let boot = self.host(id).boot;
         self.after(ms * MS, Happening::Start { host: id, boot });
+    }
+
+    /// Tells the daemon to end, and gives it all the time that it asks for. No other one starts.
+    pub fn stop_daemon(&mut self, id: u64) {
+        self.step(id, Event::Stop);
+        let Some(daemon) = &self.hosts[at(id)].daemon else { return };
+        let timeout_ms = cluster_engine::ms(daemon.engine.ending_timeout());
+        self.run_for(timeout_ms);
+        self.hand_watchdog_over(id, Self::lose_daemon);
     }
 
     /// The host gets a NIC that takes no filter.

@@ -244,9 +244,12 @@ fn an_announced_restart_has_its_time_while_the_third_node_is_off() {
 
 /// Three hosts with the times of cluster-setup and filters that close by themselves. Each has the lock of a guest.
 fn with_filters(seed: u64) -> World {
+    with_filters_and_grace(seed, Duration::from_secs(5))
+}
+
+fn with_filters_and_grace(seed: u64, quorum_grace: Duration) -> World {
     let mut plan = Plan::with(seed, 3, Faults::none());
     let timeout = Duration::from_secs(10);
-    let quorum_grace = Duration::from_secs(5);
     plan.conf.watchdog = Some(Watchdog { device: "/dev/watchdog".into(), timeout, quorum_grace });
     let mut world = World::scripted(Plan { has_filters: true, ..plan.sealing() }, true);
     world.run_for(5000);
@@ -370,5 +373,32 @@ fn a_host_that_finds_a_leak_too_late_to_say_so_is_reset_before_the_short_bound()
     world.unplug(id);
     world.add_leak(id);
     is_taken_over_between(&mut world, id, 6500, 7300);
-    expect(&world, world.counts.get("nodes told to end") == 1);
+    expect(&world, world.counts.get("nodes told to end") == 1 && world.counts.get("watchdog resets") == 1);
+}
+
+#[test]
+fn a_daemon_without_a_grace_waits_for_slow_disks_to_open_its_filters_before_it_ends() {
+    let mut world = with_filters_and_grace(6, Duration::ZERO);
+    let id = follower(&world);
+    (1..=3).filter(|other| *other != id).for_each(|other| world.stall_disk(other, 800));
+    world.stop_daemon(id);
+    world.run_for(6500);
+    expect(&world, nobody_was_reset(&world) && !world.are_filters_closed(id));
+}
+
+#[test]
+fn a_stall_before_a_new_leaders_first_commit_does_not_close_its_filters() {
+    for seed in 0..3 {
+        let mut world = with_filters(seed);
+        let former = (1..=3).find(|id| world.leads(*id)).unwrap();
+        world.cut_power(former);
+        let elected = (0..5000).find_map(|_| {
+            world.run_for(1);
+            (1..=3).find(|id| world.leads(*id))
+        });
+        let leader = elected.unwrap();
+        world.stall_disk(6 - former - leader, 30_000);
+        world.run_for(20_000);
+        expect(&world, world.leads(leader) && !world.are_filters_closed(leader));
+    }
 }
