@@ -81,7 +81,8 @@ has err "without $net.2: the other hosts have no majority, which stops web"
 fails 1 on 1 xen-domctl maintenance "$net.2"
 has out 'its vote is needed'
 fails 1 on 2 cluster-leave
-has err "$net.2 stays, because guests would stop"
+has err "$net.2 stays, because the others need its vote"
+! grep 'stops web' "$tmp/err" || fail 'it says that a guest would stop'
 fails 1 on 2 cman_tool leave
 
 echo 'two voters with a watchdog must be a pair'

@@ -29,6 +29,9 @@ pub fn acknowledge(args: &Args, nodes: &[String]) -> anyhow::Result<Exit> {
         let status = client.status()?;
         if !status.quorate {
             log(format_args!("{}", warnings::going_on_alone(&status, nodes)));
+            if let Some(warning) = warnings::sole_voter(&status, nodes) {
+                log(format_args!("{warning}"));
+            }
         }
     }
     // Nothing is acknowledged before the administrator has confirmed all nodes.

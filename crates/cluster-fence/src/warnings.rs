@@ -12,6 +12,17 @@ use nines_proto::ctl::{Client, Fences, Member, Status};
 use nines_proto::records;
 use xen_plan::Situation;
 
+/// The warning for giving up a host that has the only vote. When it boots, it cannot tell this from an ordinary reboot.
+pub fn sole_voter(status: &Status, nodes: &[String]) -> Option<String> {
+    let [node] = nodes else { return None };
+    (status.votes_expected == 1).then(|| {
+        format!(
+            "{node} has the only vote. If it boots as usual, even without a network, it may start the guests again.\n\
+             Reinstall it, or first boot it in single-user mode and empty its /var/lib/cluster."
+        )
+    })
+}
+
 /// What is lost if this host goes on without a majority, and without the hosts `lost`.
 pub fn going_on_alone(status: &Status, lost: &[String]) -> String {
     let mut text = "You confirm that this host has the newest state of the cluster. All other hosts drop theirs.\n\

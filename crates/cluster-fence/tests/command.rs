@@ -124,6 +124,17 @@ fn fencing_is_asked_for_and_waited_for() {
 }
 
 #[test]
+fn a_host_that_had_the_only_vote_must_not_boot_with_its_log() {
+    let warns = |status: Status| {
+        let daemon = Daemon::with(status, vec![], Outcome::Ok(Value::Done {}));
+        let (_, _, error) = texts(&daemon.run(&["--ack", "xen2", "--i-am-the-newest", "--yes"]));
+        error.contains("empty its /var/lib/cluster")
+    };
+    assert!(warns(Status { votes: 0, votes_needed: 1, votes_expected: 1, ..status(1) }));
+    assert!(!warns(status(1)));
+}
+
+#[test]
 fn a_refusal_exits_1_and_a_missing_permission_2() {
     for (kind, wanted) in [(ErrorKind::Inquorate, 1), (ErrorKind::Unknown, 1), (ErrorKind::Denied, 2)] {
         let daemon = Daemon::new(vec![], refusal(kind, "xen1: because"));

@@ -76,6 +76,16 @@ enum Farewell {
     },
 }
 
+impl Farewell {
+    fn is_over(self, at: Instant, may_depart: impl FnOnce() -> bool) -> bool {
+        match self {
+            Self::Nothing => true,
+            Self::Leaving { until } => at >= until,
+            Self::HandOver { until } => at >= until || may_depart(),
+        }
+    }
+}
+
 /// A write to the log that failed because the disk is full.
 pub struct Unwritten {
     write: Write,
@@ -208,7 +218,7 @@ impl Daemon {
             {
                 farewell = Some(shutdown.map_or(Farewell::Nothing, |shutdown| self.announce_shutdown(shutdown)));
             }
-            if farewell.is_some_and(|farewell| self.is_over(farewell, now)) {
+            if farewell.is_some_and(|farewell| farewell.is_over(Instant::now(), || self.engine.may_depart(now))) {
                 self.stop = true;
             }
             if self.stop && stop_by.is_none() {
@@ -232,14 +242,6 @@ impl Daemon {
             let (arrived, read_at) = read_input(self);
             now = read_at;
             self.take(now, arrived)?;
-        }
-    }
-
-    fn is_over(&self, farewell: Farewell, now: Now) -> bool {
-        match farewell {
-            Farewell::Nothing => true,
-            Farewell::Leaving { until } => Instant::now() >= until,
-            Farewell::HandOver { until } => Instant::now() >= until || self.engine.may_depart(now),
         }
     }
 
@@ -447,5 +449,20 @@ impl Daemon {
         let Some(nodes) = self.next_session_nodes.take() else { return Ok(()) };
         self.session_nodes = nodes;
         self.update_sessions()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hand_over_holds_a_shutdown_up_only_for_its_time() {
+        let began = Instant::now();
+        let until = began + Duration::from_secs(15);
+        let farewell = Farewell::HandOver { until };
+        assert!(!farewell.is_over(began, || false));
+        assert!(farewell.is_over(began, || true));
+        assert!(farewell.is_over(until, || false));
     }
 }

@@ -27,13 +27,17 @@ pub fn before_leaving(client: &mut Client, remove: bool, force: bool) -> anyhow:
     }
 
     let forecast = if remove { removal(client, &situation, &fences) } else { Some(situation.forecast_without(node)) };
-    let Some(forecast) = forecast else { return Ok(()) };
+    let Some(mut forecast) = forecast else { return Ok(()) };
+    let is_vote_needed = !remove && forecast.stops.iter().any(|it| it.gap == Gap::Stall);
+    let hands_over = is_vote_needed && situation.hands_vote_over(node);
+    if hands_over {
+        forecast.keep_majority();
+    }
     log_forecast(&format!("without {node}"), &forecast);
-    if !remove && forecast.stops.iter().any(|it| it.gap == Gap::Stall) {
+    if is_vote_needed {
         for host in situation.going_before(node) {
             log(format_args!("{} is in maintenance, and counts as switched off", clean(host)));
         }
-        log(format_args!("a shutdown or a reboot of {node} needs no cluster-leave, and hands its vote over first"));
     }
 
     let has_watchdog = fences.nodes.iter().any(|node| node.bound.is_some());
@@ -42,6 +46,12 @@ pub fn before_leaving(client: &mut Client, remove: bool, force: bool) -> anyhow:
         bail!(No(format!(
             "{node} stays, because guests would stop: shut them down, or give them what they would lack; \
              cluster-leave --force leaves all the same"
+        )));
+    }
+    if !force && hands_over && has_watchdog {
+        bail!(No(format!(
+            "{node} stays, because the others need its vote: a shutdown or a reboot hands it over first, and so does \
+             cluster-leave --force; the cluster then depends on the hosts that stay"
         )));
     }
     if !forecast.stops.is_empty() {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 
-use nines_proto::ctl::{Fences, MemberState};
+use nines_proto::ctl::{Fences, Member, MemberState, Role, Status};
 use nines_proto::records::Loss;
 use nines_proto::records::mirrors::whole_name;
 
@@ -33,7 +33,23 @@ pub struct Layout {
     pub fences: Fences,
 }
 
+/// See [`Situation::possible_heirs`]. A node of 0.6 neither gives a vote nor takes one, and any member may come to lead.
+pub(crate) fn possible_heirs(status: &Status) -> BTreeSet<String> {
+    let members = || status.members.iter().filter(|member| member.state == MemberState::Member);
+    if !status.quorate || status.pair || members().any(Member::is_before_0_7) {
+        return BTreeSet::new();
+    }
+    let heirs = members().filter(|member| member.role == Role::Voter && member.votes > 0 && !member.witness);
+    heirs.map(|member| member.name.clone()).collect()
+}
+
 impl Forecast {
+    /// Drops what follows only from the loss of the majority, because the host hands its vote over.
+    pub fn keep_majority(&mut self) {
+        self.stops.retain(|stop| stop.gap != Gap::Stall);
+        self.ends_majority = false;
+    }
+
     /// What would follow, in sentences: one for each kind of trouble, the worst first.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
@@ -82,6 +98,14 @@ impl Situation {
         // The host of a pair that leaves gives up its vote.
         let ends_majority = self.is_member(host) && self.voters.contains(host) && !is_spare && !self.is_pair;
         self.stops(&[host], ends_majority)
+    }
+
+    /// Whether `host` would hand its vote over if it shut down or left, and the others needed it. This foretells what
+    /// cluster-join does, and errs towards no.
+    #[must_use]
+    pub fn hands_vote_over(&self, host: &str) -> bool {
+        let has_guest = |heir: &str| self.held.keys().any(|domain| self.is_on(domain, heir));
+        self.possible_heirs.iter().any(|heir| heir != host && has_guest(heir))
     }
 
     /// The other voters that are still members, but count as gone when `host` asks: they are in maintenance, and may be

@@ -81,6 +81,8 @@ pub struct Situation {
     /// The nodes that vote now, members or not.
     pub voters: BTreeSet<String>,
     pub witnesses: BTreeSet<String>,
+    /// The hosts that could take over the vote of a node that shuts down, provided that they have a guest.
+    pub possible_heirs: BTreeSet<String>,
     /// Empty until [`Self::learn_fencing`].
     pub fencing: Fencing,
     pub nodes: BTreeMap<String, Node>,
@@ -150,6 +152,7 @@ impl Situation {
             has_spare_vote: staying.count().min(status.votes as usize) > status.votes_needed as usize,
             is_pair: status.pair,
             voters: status.members.iter().filter(|it| it.role == Role::Voter).map(|it| it.name.clone()).collect(),
+            possible_heirs: crate::forecast::possible_heirs(status),
             witnesses: status.members.iter().filter(|it| it.witness).map(|it| it.name.clone()).collect(),
             nodes: status.members.iter().map(|member| (member.name.clone(), Node::read(member, entries))).collect(),
             ..Self::default()

@@ -71,6 +71,24 @@ impl World {
         self.call(id, connection, Request::Lock { resource, mode, wait_ms: None, sticky, session, note });
     }
 
+    /// Lets the client on the host that has this lock give it back.
+    pub fn release_lock(&mut self, id: u64, resource: &str) {
+        let holder = self.host(id).clients.iter().find_map(|(connection, client)| match client.state {
+            ClientState::Holding(number) if client.resource == resource => Some((*connection, number)),
+            _ => None,
+        });
+        if let Some((connection, number)) = holder {
+            self.give_back(id, connection, number);
+        }
+    }
+
+    /// Whether the host's log lists its watchdog as armed.
+    #[must_use]
+    pub fn is_armed(&self, id: u64) -> bool {
+        let mut own = self.engines().filter(|(node, _)| *node == id);
+        own.any(|(_, engine)| engine.state().members.get(&NodeId(id)).is_some_and(|member| member.armed))
+    }
+
     /// Simulates an admin on host `id` who declares that `node` is gone for good, and that `id` has the newest log.
     pub fn give_up(&mut self, id: u64, node: u64) {
         let known =

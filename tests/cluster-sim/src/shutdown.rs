@@ -52,9 +52,9 @@ impl World {
         let has_given_up_vote = !daemon.engine.conf_state().voters.contains(&id);
         match step {
             Step::Wait { until } if !may_depart && self.time < until && !self.healing => {
-                self.after(5 * MS, Happening::Shutdown { host: id, run, step });
+                self.after(MS, Happening::Shutdown { host: id, run, step });
                 // The hand-over takes milliseconds, so other faults would rarely fall into it.
-                if self.faults.power && self.admin_random.one_in(40) {
+                if self.faults.power && self.admin_random.one_in(200) {
                     let victim = self.admin_random.between(1, self.hosts.len() as u64);
                     self.counts.increment("power cuts during shutdowns");
                     self.power_cut(victim);

@@ -140,12 +140,30 @@ fn if_the_last_host_dies_the_others_wait_for_a_person() {
 }
 
 #[test]
-fn a_stalled_log_holds_a_shutdown_up_only_for_its_time() {
+fn an_armed_leader_waits_for_a_slow_disk_although_its_lease_lapses() {
+    for ms in (0..40).step_by(2) {
+        let mut world = degraded(ms, 1, WITNESS);
+        assert!(takes(&mut world, 2, "other", 3000));
+        let leader = if world.leads(1) { 1 } else { 2 };
+        let heir = 3 - leader;
+        world.shut_down(leader);
+        world.run_for(ms);
+        world.stall_disk(heir, 300);
+        world.run_for(3000);
+        assert!(!world.is_on(leader), "a stall after {ms} ms");
+        assert!(takes(&mut world, heir, "more", 2000), "a stall after {ms} ms");
+    }
+}
+
+#[test]
+fn a_host_whose_last_guest_has_just_stopped_gets_no_votes() {
     let mut world = degraded(1, 1, WITNESS);
-    world.stall_disk(1, 60_000);
+    world.release_lock(1, "guest");
+    world.run_for(100);
+    assert!(world.is_armed(1) && !world.holds_lock(1, "guest"));
     world.shut_down(2);
-    world.run_for(16_000);
-    assert!(!world.is_on(2));
+    world.run_for(1000);
+    assert_eq!(world.voters(1), [1, 2, 3]);
 }
 
 #[test]

@@ -77,7 +77,7 @@ impl Engine {
     /// other node of a pair has its own way to go on alone.
     pub(super) fn announce_departure(&mut self, now: Now) {
         let view = &self.view;
-        if !view.admitted() || view.is_leaving() || view.peer_of_pair().is_some() || self.why_blocked(now).is_some() {
+        if !view.admitted() || view.is_leaving() || view.peer_of_pair().is_some() || !view.hears_majority(now) {
             return;
         }
         let Some(value) = view.member(view.me()).map(departure_value) else { return };
@@ -91,7 +91,8 @@ impl Engine {
     #[must_use]
     pub fn may_depart(&self, now: Now) -> bool {
         let view = &self.view;
-        if !self.has_announced_departure || self.why_blocked(now).is_some() || !view.has_heir(now) {
+        // A lapse of the lease is no reason to give up: a leader has one whenever it passes the lead on.
+        if !self.has_announced_departure || !view.hears_majority(now) || !view.has_heir(now) {
             return true;
         }
         // Only its own entry in the log shows this node which others depart before it.

@@ -45,6 +45,10 @@ impl View {
         self.voters().iter().filter(|node| here(node)).count()
     }
 
+    pub(super) fn hears_majority(&self, now: Now) -> bool {
+        self.votes_present(now) >= self.votes_needed()
+    }
+
     /// Whether a majority is present. Messages from the first half token time after a long pause do not count.
     pub(super) fn has_fresh_majority(&self, now: Now) -> bool {
         let here = |node: &&NodeId| **node == self.me() || self.peers.is_freshly_heard(now, **node, self.token_ms);

@@ -19,8 +19,11 @@
 //! holds until it is fenced, and the leases of `lease/mod.rs` rest on the same overlap of majorities.
 //!
 //! **The price** is that the cluster cannot start again without the nodes that stayed. So it is paid only for an *heir*:
-//! a host that stays, is no witness, and holds something that it would lose with the majority. The log puts nodes that
-//! depart at the same moment in an order, and each counts the earlier ones as gone.
+//! a host that stays, is no witness, and holds something that it would lose with the majority. A watchdog that is still
+//! armed does not count: in a power failure, a host whose last guest has just stopped is about to go down too. The log
+//! puts nodes that depart at the same moment in an order, and each counts the earlier ones as gone.
+//!
+//! `Situation::hands_vote_over` in the crate `xen-plan` foretells this for the programs that advise an administrator.
 
 use cluster_conf::NodeId;
 use nines_proto::records::keys::DEPARTURES;
@@ -57,7 +60,7 @@ impl View {
 
     fn is_heir(&self, now: Now, node: NodeId) -> bool {
         let may_lead = self.conf.node(node).is_some_and(|known| known.votes > 0 && !known.witness);
-        may_lead && self.stays(now, node) && self.state.protected(node)
+        may_lead && self.stays(now, node) && self.state.holds_anything(node)
     }
 
     /// Whether another host would take this node's vote, if it were needed.

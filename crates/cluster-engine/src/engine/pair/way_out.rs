@@ -31,7 +31,7 @@ impl Engine {
         let is_late = leaderless >= delay || missed.iter().all(|node| view.peers.silent(now, *node, delay));
         // A missed voter that is heard has lost its log.
         let empty: Vec<NodeId> = missed.iter().copied().filter(|node| view.present(now, *node)).collect();
-        let is_stuck_with_majority = is_stuck && view.votes_present(now) >= view.votes_needed();
+        let is_stuck_with_majority = is_stuck && view.hears_majority(now);
         if !is_late && !is_stuck_with_majority {
             return None;
         }

@@ -274,6 +274,16 @@ fn a_host_may_go_unless_it_has_the_last_spare_vote() {
 }
 
 #[test]
+fn a_vote_is_handed_only_to_a_host_of_this_release_that_has_a_guest_and_a_vote() {
+    let hands_over = |change: fn(&mut Status)| changed(change, &[]).situation.hands_vote_over("xen2.san");
+    assert!(hands_over(|_| ()));
+    assert!(!hands_over(|status| status.members[2].version = Some("0.6.0".into())));
+    assert!(!hands_over(|status| status.members[2].votes = 0));
+    assert!(!hands_over(a_pair));
+    assert!(!changed(|_| (), &[]).situation.hands_vote_over("xen3.san"), "the other hosts are idle");
+}
+
+#[test]
 fn what_would_go_wrong_next_is_told_with_its_cause() {
     let copy = |id: &str, home: &str| json!({"volume": id, "id": id, "array": "a", "current": true, "home": home});
     let copies = json!({"generation": 1, "copies": [copy("a", "xen1.san"), copy("b", "xen2.san")]});

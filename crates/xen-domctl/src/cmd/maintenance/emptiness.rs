@@ -27,6 +27,9 @@ pub struct Emptiness {
     pub needed: Vec<Needed>,
     /// The migrations away from the host. They are known only if this command runs on that host.
     pub migrations: Vec<Migration>,
+    /// A shutdown of the host would hand its vote over. That is checked together with `needed`.
+    #[serde(skip)]
+    pub hands_vote_over: bool,
 }
 
 /// A domain that is on the host, or is about to arrive there.
@@ -96,6 +99,7 @@ impl Emptiness {
         cluster.catch_up()?;
         let (mut answer, situation) = read_domains(cluster, node)?;
         answer.needed = needed(cluster, &situation, node)?;
+        answer.hands_vote_over = situation.hands_vote_over(node);
         answer.empty = answer.on && answer.domains.is_empty() && answer.needed.is_empty();
         Ok(answer)
     }
@@ -158,7 +162,7 @@ fn read_domains(cluster: &mut Cluster, node: &str) -> anyhow::Result<(Emptiness,
     let migrations = run.and_then(|run| migrations(&run).ok()).unwrap_or_default();
     let on = maintenance.on;
     let lasting = maintenance.on && maintenance.lasting;
-    Ok((Emptiness { node: node.into(), on, lasting, empty: false, domains, needed: Vec::new(), migrations }, situation))
+    Ok((Emptiness { node: node.into(), on, lasting, domains, migrations, ..Emptiness::default() }, situation))
 }
 
 /// The progress of a domain that has to leave its host.
@@ -221,10 +225,11 @@ fn needed(cluster: &mut Cluster, situation: &Situation, node: &str) -> anyhow::R
                     "{volume} may be on this host's disks, because its host is unknown; see vg-tool pvs -o +pv_host"
                 )
             }
-            _ => format!(
+            _ if situation.hands_vote_over(node) => format!(
                 "would stop if this host lost its power, because the others have no majority until a shutdown hands \
                  its vote over; {advice}"
             ),
+            _ => format!("would stop, because the other hosts have no majority without this one; {advice}"),
         };
         let vote = *gap == Gap::Stall;
         let unknown = matches!(gap, Gap::UnknownHome(_));

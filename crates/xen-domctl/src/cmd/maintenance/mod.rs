@@ -159,7 +159,7 @@ fn tell_forecast(situation: &Situation, node: &str) {
     for line in forecast.lines() {
         log(format_args!("without {node}: {}", clean(&line)));
     }
-    if forecast.stops.iter().any(|stop| stop.gap == Gap::Stall) {
+    if forecast.stops.iter().any(|stop| stop.gap == Gap::Stall) && situation.hands_vote_over(node) {
         log(format_args!("so do not cut the power of {node}: a shutdown or a reboot hands its vote over first"));
     }
 }

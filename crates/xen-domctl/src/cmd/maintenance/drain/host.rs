@@ -256,6 +256,8 @@ impl Drain {
         let is_passing = seen.needed.iter().any(|needed| needed.passing);
         let next = if self.awaits_resync(now) || (is_passing && now - self.last_progress < DISKS_WAIT_SECONDS) {
             self.go(Phase::Disks { has_failed: false }, [Action::Pause, Action::Look])
+        } else if seen.needs_only_vote() && !seen.hands_vote_over {
+            end(Exit::No, "domains of other hosts will stop without its vote")
         } else if seen.needs_only_vote() && self.limits.is_going_down {
             end(Exit::Ok, format!("{}: runs no domain; cluster-join hands its vote over", self.node))
         } else if seen.needs_only_vote() {

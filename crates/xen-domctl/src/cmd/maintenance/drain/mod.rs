@@ -11,7 +11,7 @@ mod steps;
 mod tests;
 mod turns;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -117,6 +117,7 @@ fn is_going_down() -> bool {
 /// `--end`: starts the daemons that a drain has stopped, and ends the maintenance that it has begun.
 fn end(driver: &Driver) -> anyhow::Result<()> {
     remove(&halted_file()?)?;
+    remove(Path::new(site::ALL_GOING_DOWN))?;
     if stop_file(&RunDir::open()?).exists() {
         xend::run(Verb::Start)?;
     }

@@ -16,7 +16,7 @@ use nines_sys::poll::Polling;
 
 const SSH: &str = "ssh -o BatchMode=yes -o ConnectTimeout=10 -o ServerAliveInterval=5";
 /// The file tells cluster-join that no node stays, so that it hands no vote over.
-const POWEROFF: &str = "touch /run/cluster/all-going-down 2>/dev/null; poweroff";
+pub const ALL_GOING_DOWN: &str = "/run/cluster/all-going-down";
 /// The exit status of ssh when it has no connection.
 const NO_CONNECTION: i32 = 255;
 /// How long a host may take for an order that stops no guest.
@@ -77,7 +77,8 @@ pub fn power_off(stop: u64) -> anyhow::Result<Exit> {
 
     // This host is the last one, because its shutdown may tell the UPS to cut the power.
     log(format_args!("switching the hosts off"));
-    for (host, status) in on_each(&all[..others.len()], POWEROFF, POWEROFF_TIMEOUT) {
+    let poweroff = poweroff_line(ALL_GOING_DOWN);
+    for (host, status) in on_each(&all[..others.len()], &poweroff, POWEROFF_TIMEOUT) {
         // A host that goes down may close the connection first.
         if answering.contains(&host) && !matches!(status, Some(0 | NO_CONNECTION)) {
             complain(host, "poweroff has failed");
@@ -87,7 +88,7 @@ pub fn power_off(stop: u64) -> anyhow::Result<Exit> {
         let status = client.status().ok()?;
         Some(status.members.iter().all(|it| it.name == status.node || it.state != MemberState::Member))
     });
-    let status = run(None, POWEROFF, POWEROFF_TIMEOUT);
+    let status = run(None, &poweroff, POWEROFF_TIMEOUT);
     anyhow::ensure!(status == Some(0), "{}: poweroff has failed", name(None));
     Ok(if is_clean { Exit::Ok } else { Exit::No })
 }
@@ -103,6 +104,11 @@ fn nodes() -> anyhow::Result<(Option<String>, Vec<String>)> {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let is_other = |name: &String| name.split('.').next() != host.trim().split('.').next();
     Ok((None, conf.nodes.into_iter().map(|node| node.name).filter(is_other).collect()))
+}
+
+/// A host that stays on must not keep `marker`, or its next shutdown would hand no vote over.
+fn poweroff_line(marker: &str) -> String {
+    format!("touch {marker} 2>/dev/null; poweroff || {{ rm -f {marker}; false; }}")
 }
 
 /// A witness may lack the programs for Xen.
@@ -139,4 +145,20 @@ fn run(host: Host<'_>, line: &str, limit: Duration) -> Option<i32> {
     };
     let (status, _) = child::output(&mut command, 0, limit).ok()??;
     status.code()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_host_that_goes_down_keeps_the_marker() {
+        let folder = tempfile::tempdir().unwrap();
+        let marker = folder.path().join("marker");
+        for status in [0, 1] {
+            let line = format!("poweroff() {{ return {status}; }}; {}", poweroff_line(marker.to_str().unwrap()));
+            assert_eq!(run(None, &line, ORDER_TIMEOUT), Some(status));
+            assert_eq!(marker.exists(), status == 0);
+        }
+    }
 }

@@ -16,6 +16,7 @@ fn looked(words: &[Vec<&str>]) -> Emptiness {
     for word in words {
         match word[..] {
             ["off"] => seen.on = false,
+            ["heir"] => seen.hands_vote_over = true,
             ["empty"] => seen.empty = true,
             ["needed", why] => {
                 seen.needed.push(Needed {
