@@ -11,13 +11,15 @@ steps_are "$@" <<'END'
 setup
 restless
 cut_off
+all_stopped
 new_card
 work_goes_on
 work_is_fenced
 hand_over
+last_vote
 twin
 END
-fencing=watchdog bound=50 more_programs=xen-standby
+fencing=watchdog bound=20 more_programs=xen-standby
 
 setup() {
     hosts_up 2
@@ -62,12 +64,15 @@ nothing_has_leaked() {
     equal 'the frames that have left it' "$(sort -u "$tmp/frames" | xargs)" 'arp'
 }
 
+# After an outage, lost hosts get a minute more.
+outage_is_forgotten() { [ $(($(now) - ${back-0})) -gt 70000 ] || sleep $((70 - ($(now) - back) / 1000)); }
+
 # cut_off [COMMAND]: the command begins some work first. The host's ports are taken out of the switch, so that its frames
 # can still be seen there.
 cut_off() {
-    # After an outage, lost hosts get a minute more.
-    [ $(($(now) - ${back-0})) -gt 70000 ] || sleep $((70 - ($(now) - back) / 1000))
+    outage_is_forgotten
     "${1:-:}"
+    wait_for 30 has_filters "$here"
     mark
     for port in $(ports); do "$LAB" net ip link set "${port%:*}" nomaster; done
     is_sealed "$here"
@@ -83,6 +88,33 @@ cut_off() {
     for port in $(ports); do "$LAB" net ip link set "${port%:*}" master "${port#*:}"; done
     "$LAB" wait "$here" off --timeout 120
     goes_on
+    boots "$here"
+    ends_well
+}
+
+# All programs of domain 0 stand still, so nothing seals it. Its kernel goes on, and its guest answers pings until the filters close.
+all_stopped() {
+    outage_is_forgotten
+    wait_for 30 has_filters "$here"
+    start pings "$LAB" net ping -i 0.2 192.168.100.101
+    pinger=$pid
+    on "$here" 'setsid sh -c "sleep 1; kill -STOP -1" </dev/null >/dev/null 2>&1 &'
+    mark
+    sleep 3
+    start frames "$LAB" net python3 "$top/tests/lib/python/leaks.py" aa:00:0a:00:00:0a "$(ports)"
+    wait_for 3 grep -x guest "$tmp/frames"
+    end "$pid"
+    # The bound is the test. It has 2 s for a slow clock, which this host lacks. The watchdog needs at least 22 s.
+    sleep $((bound - ($(now) - marked) / 1000))
+    start frames "$LAB" net python3 "$top/tests/lib/python/leaks.py" aa:00:0a:00:00:0a "$(ports)"
+    listener=$pid
+    ! "$LAB" status | grep "^$here	off" || fail 'the host is off already, so this shows nothing'
+    "$LAB" wait "$here" off --timeout 60
+    end "$listener"
+    end "$pinger"
+    ! grep -vx arp "$tmp/frames" || fail 'these frames have left it after the bound'
+    comes_back "$other"
+    fencings_of "$here" | tail -n 1 | grep "$bound... ms have passed" || fail "not the short bound: $(fencings_of "$here")"
     boots "$here"
     ends_well
 }
@@ -173,6 +205,44 @@ hand_over() {
     runs_on
     ends_well
     await "$other" 30 '! xl list | grep web'
+}
+
+has_votes() { on "$here" 'cluster-stat --json' | jq -e ".quorate and .votes == $1 and .votes_expected == $2"; }
+# The witness is off, and the idle host shuts down. Then that host is dead, and the witness stops as its unit does.
+last_vote() {
+    mark
+    end "$witness"
+    wait_for 30 has_votes 2 3
+    on "$other" 'ln -sf xen-domctl /opt/fivenines/node-drain; sync; node-drain' || [ $? = 1 ]
+    # cluster-join finds the signs of a shutdown by systemd, and init cannot start it again.
+    on "$other" 'mkdir -p /run/systemd/system /run/cluster; : >/run/cluster/going-down; daemon=$(pidof cluster-join)
+        : >/run/nothing; mount --bind /run/nothing "$(readlink /proc/$daemon/exe)"; kill $daemon'
+    await "$other" 30 '! pidof cluster-join'
+    "$LAB" kill "$other"
+    has_votes 1 1
+    # The absence is the test: it outlasts the lease and the grace.
+    sleep $bound
+    runs_on 10000
+    boots "$other"
+    wait_for 120 has_votes 2 3
+    witness_starts
+    wait_for 60 all_joined
+    on "$other" 'node-drain --end'
+    ends_well
+
+    "$LAB" kill "$other"
+    wait_for 30 has_votes 2 3
+    wait_for 60 are_current "$(half "$here")"
+    goes_on
+    mark
+    CLUSTER_SOCKET=$tmp/witness.sock SERVICE_RESULT=success "$lab_bin/cluster-leave" --wait
+    has_votes 1 1
+    sleep $bound
+    runs_on 10000
+    witness_starts
+    wait_for 30 has_votes 2 3
+    boots "$other"
+    ends_well
 }
 
 has_twin() { ask cluster-stat | grep "up, twin on $other, lag"; }

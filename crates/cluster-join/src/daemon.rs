@@ -24,17 +24,14 @@ use crate::clock::Clock;
 use crate::conffile::ConfFile;
 use crate::control::{ClientEvent, Control};
 use crate::count::Counters;
+use crate::deadline::Filters;
 use crate::disk::Disk;
-use crate::ending;
+use crate::ending::{self, Shutdown};
 use crate::net::{Net, Place, Times, Waker, Wakeup};
 use crate::seal::Hook;
 use crate::watchdog::Guard;
 use crate::writer::{Done, Job, Writer};
 
-/// How long a stopping daemon keeps running to hand the leadership over to another node.
-const HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long it keeps running to announce its restart, if that gains time. An election or a slow disk may lie in between.
-const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the greeting for new sessions is renewed, because the facts in it change.
 const HELLO_INTERVAL_MS: u64 = 50;
 /// The retry interval for a write that failed because the disk is full.
@@ -63,6 +60,30 @@ pub struct Arrived {
     /// From other nodes, fence agents, the hook and the watchdog.
     events: Vec<Event>,
     calls: Vec<ClientEvent>,
+}
+
+/// What a daemon that was told to end waits for, before it begins to stop.
+#[derive(Debug, Clone, Copy)]
+enum Farewell {
+    Nothing,
+    /// The node leaves the cluster. The engine then stops the daemon.
+    Leaving {
+        until: Instant,
+    },
+    /// The others may need this node's vote to go on without it.
+    HandOver {
+        until: Instant,
+    },
+}
+
+impl Farewell {
+    fn is_over(self, at: Instant, may_depart: impl FnOnce() -> bool) -> bool {
+        match self {
+            Self::Nothing => true,
+            Self::Leaving { until } => at >= until,
+            Self::HandOver { until } => at >= until || may_depart(),
+        }
+    }
 }
 
 /// A write to the log that failed because the disk is full.
@@ -116,6 +137,7 @@ pub struct Daemon {
     pub armed: Option<Result<(), String>>,
     /// Runs the program that seals this host, which means that it blocks its network traffic.
     pub hook: Hook,
+    pub filters: Filters,
     /// Reports what is in use on this host although only a member may use it. See [`crate::leftovers`].
     pub leftovers: Receiver<Vec<String>>,
     /// Reports the programs that still use locks of the previous run.
@@ -140,6 +162,7 @@ impl Sources for Daemon {
             events.push(Event::Fenced { number, end });
         }
         events.extend(self.hook.ended().map(Event::Sealed));
+        events.extend(self.filters.inspected().map(Event::Inspected));
         Arrived { writes, events, calls: std::mem::take(&mut self.client_events) }
     }
 
@@ -156,10 +179,10 @@ impl Daemon {
     /// Runs the main loop until the daemon stops.
     pub fn run(&mut self, pulse: &mut Pulse) -> anyhow::Result<Exit> {
         // A signal stops the daemon in three steps. A thread finds out whether the whole host shuts down (`goes_down`).
-        // If it does, the node may first leave the cluster, until `leave_by`. Then the engine may finish its work,
-        // until `stop_by`.
-        let mut goes_down: Option<Receiver<Option<Duration>>> = None;
-        let mut leave_by: Option<Instant> = None;
+        // If it does, the node may first leave the cluster or hand its vote over (`farewell`). Then the engine may
+        // finish its work, until `stop_by`.
+        let mut goes_down: Option<Receiver<Option<Shutdown>>> = None;
+        let mut farewell: Option<Farewell> = None;
         let mut stop_by: Option<Instant> = None;
         let mut now = self.now();
         loop {
@@ -191,11 +214,11 @@ impl Daemon {
             }
             if let Some(answer) = &goes_down
                 && !self.waits_for_disk(now)
-                && let Ok(shutdown_timeout) = answer.try_recv()
+                && let Ok(shutdown) = answer.try_recv()
             {
-                leave_by = Some(self.deadline_for_leaving(shutdown_timeout));
+                farewell = Some(shutdown.map_or(Farewell::Nothing, |shutdown| self.announce_shutdown(shutdown)));
             }
-            if leave_by.is_some_and(|deadline| Instant::now() >= deadline) {
+            if farewell.is_some_and(|farewell| farewell.is_over(Instant::now(), || self.engine.may_depart(now))) {
                 self.stop = true;
             }
             if self.stop && stop_by.is_none() {
@@ -222,21 +245,12 @@ impl Daemon {
         }
     }
 
-    /// Returns when the daemon begins to stop: at once, unless the host shuts down and this node first leaves the
-    /// cluster. `shutdown_timeout` is the answer of [`ending::find_out`].
-    fn deadline_for_leaving(&mut self, shutdown_timeout: Option<Duration>) -> Instant {
-        let began = Instant::now();
-        let Some(timeout) = shutdown_timeout else { return began };
-        let is_leaving = self.announce_shutdown();
-        if is_leaving { began + timeout } else { began }
-    }
-
     /// Tells the engine that the daemon ends. Returns the latest time for that.
     fn begin_to_stop(&mut self) -> Instant {
         log(format_args!("stopping"));
         let now = self.now();
         self.engine.step(now, Event::Stop);
-        Instant::now() + if self.engine.restarts_long() { ANNOUNCE_TIMEOUT } else { HANDOVER_TIMEOUT }
+        Instant::now() + self.engine.ending_timeout()
     }
 
     /// Gives the input of a turn to the engine.
@@ -289,17 +303,24 @@ impl Daemon {
         Ok(())
     }
 
-    /// Tells the other nodes that the whole host shuts down. Returns whether this node leaves before the daemon ends.
-    fn announce_shutdown(&mut self) -> bool {
+    /// Tells the other nodes that the whole host shuts down.
+    fn announce_shutdown(&mut self, shutdown: Shutdown) -> Farewell {
         log(format_args!("this host goes down: telling the other nodes"));
         let now = self.now();
+        let until = Instant::now() + shutdown.timeout;
         let leaves = self.engine.host_goes_down(now);
         if leaves {
             let caller = Caller { connection: 0, may_change_state: true, who: "its host, which goes down".into() };
             let call = Call { id: 0, request: Request::Leave { remove: false, force: false } };
             self.engine.step(now, Event::Call { caller, call });
+            return Farewell::Leaving { until };
         }
-        leaves
+        if shutdown.is_of_cluster {
+            // Any majority shall be able to start the cluster again.
+            return Farewell::Nothing;
+        }
+        self.engine.step(now, Event::Departs);
+        Farewell::HandOver { until }
     }
 
     /// Reads the signals that have arrived, and loads the keys again after SIGHUP. Returns whether a signal tells the
@@ -428,5 +449,20 @@ impl Daemon {
         let Some(nodes) = self.next_session_nodes.take() else { return Ok(()) };
         self.session_nodes = nodes;
         self.update_sessions()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hand_over_holds_a_shutdown_up_only_for_its_time() {
+        let began = Instant::now();
+        let until = began + Duration::from_secs(15);
+        let farewell = Farewell::HandOver { until };
+        assert!(!farewell.is_over(began, || false));
+        assert!(farewell.is_over(began, || true));
+        assert!(farewell.is_over(until, || false));
     }
 }

@@ -27,9 +27,14 @@ pub fn before_leaving(client: &mut Client, remove: bool, force: bool) -> anyhow:
     }
 
     let forecast = if remove { removal(client, &situation, &fences) } else { Some(situation.forecast_without(node)) };
-    let Some(forecast) = forecast else { return Ok(()) };
+    let Some(mut forecast) = forecast else { return Ok(()) };
+    let is_vote_needed = !remove && forecast.stops.iter().any(|it| it.gap == Gap::Stall);
+    let hands_over = is_vote_needed && situation.hands_vote_over(node);
+    if hands_over {
+        forecast.keep_majority();
+    }
     log_forecast(&format!("without {node}"), &forecast);
-    if !remove && forecast.stops.iter().any(|it| it.gap == Gap::Stall) {
+    if is_vote_needed {
         for host in situation.going_before(node) {
             log(format_args!("{} is in maintenance, and counts as switched off", clean(host)));
         }
@@ -41,6 +46,12 @@ pub fn before_leaving(client: &mut Client, remove: bool, force: bool) -> anyhow:
         bail!(No(format!(
             "{node} stays, because guests would stop: shut them down, or give them what they would lack; \
              cluster-leave --force leaves all the same"
+        )));
+    }
+    if !force && hands_over && has_watchdog {
+        bail!(No(format!(
+            "{node} stays, because the others need its vote: a shutdown or a reboot hands it over first, and so does \
+             cluster-leave --force; the cluster then depends on the hosts that stay"
         )));
     }
     if !forecast.stops.is_empty() {
@@ -122,7 +133,16 @@ fn layout(conf: &Conf, now: &Fences) -> Layout {
         let same = now.nodes.iter().find(|it| it.node == node.name && it.methods == methods);
         let bound = cluster_conf::Bound::of(conf).map(|bound| bound.after_lease().as_secs());
         let tested = same.and_then(|same| same.tested.clone());
-        FenceNode { node: node.name.clone(), methods, bound, armed: false, held: false, tested }
+        FenceNode {
+            node: node.name.clone(),
+            methods,
+            bound,
+            short_bound: None,
+            why_long: None,
+            armed: false,
+            held: false,
+            tested,
+        }
     };
     Layout {
         voters: conf.voters().into_iter().map(|id| conf.name_of(id)).collect(),

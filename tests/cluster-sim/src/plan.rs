@@ -91,6 +91,8 @@ pub struct Plan {
     pub length_ms: u64,
     /// Administrators change the configuration, and make nodes leave.
     pub reconfigures: bool,
+    /// Administrators reboot hosts, which hand their votes over if the others need that.
+    pub reboots: bool,
     /// Programs use keys and value blocks, and withdraw requests.
     pub programs: bool,
     /// There are two networks.
@@ -127,6 +129,8 @@ pub struct Plan {
     pub loses_majority: bool,
     /// The hosts have a hook that seals them, and the switch reboots.
     pub seals: bool,
+    /// They also have filters that close by themselves, and their clients take locks that allow the short bound.
+    pub has_filters: bool,
     /// The leader has no clients. It is held up, and cut off from the majority together with a host that has a lock.
     pub splits_off_leader: bool,
     /// The hosts run enrolled domains. No other clients use locks or keys.
@@ -194,6 +198,9 @@ impl Plan {
             // Run longer: a backup is restored only when all nodes know of a later run than the backup's.
             plan.length_ms += 8_000;
         }
+        // Nothing could bring back the log of a host that has the only vote.
+        let keeps_logs = !plan.faults.bit_rot && !plan.old_copies;
+        plan.reboots = plan.conf.nodes.len() > 2 && keeps_logs && Random::new(seed ^ 0x2eb0_0750).one_in(2);
         plan.slow_clients = Random::new(seed ^ 0x57a_4d5).one_in(3);
         if plan.conf.nodes.len() > 2 && plan.faults.power && Random::new(seed ^ 0x5_4214).one_in(4) {
             plan = plan.shrinking();
@@ -227,6 +234,12 @@ impl Plan {
         self.conf.text = conffile::text(&self.conf);
         // The watchdog fences a host only after several seconds.
         Self { seals: true, length_ms: self.length_ms.max(12_000), ..self }
+    }
+
+    /// What the names of the clients' locks begin with.
+    #[must_use]
+    pub fn lock_prefix(&self) -> &'static str {
+        if self.has_filters { "V_r" } else { "r" }
     }
 
     /// Whether administrators change the grace while watchdogs are armed.
@@ -314,6 +327,7 @@ impl Plan {
             faults: Faults::none(),
             length_ms: 10_000,
             reconfigures: false,
+            reboots: false,
             programs: false,
             two_links: false,
             path_faults: false,
@@ -330,6 +344,7 @@ impl Plan {
             deaths_in_turn: false,
             loses_majority: false,
             seals: false,
+            has_filters: false,
             splits_off_leader: false,
             kept: false,
             flaws: false,

@@ -4,6 +4,7 @@ use cluster_conf::NodeId;
 use nines_proto::ctl::KeyOwner;
 use nines_proto::records::keys::HOSTS_DOWN;
 
+use super::membership::{departure_key, departure_value};
 use super::{Engine, Now, View};
 use crate::state::Op;
 
@@ -30,6 +31,8 @@ impl Engine {
         self.view.stopping = true;
         self.calls.withdraw_requests(now);
         self.out.extend(self.calls.refuse_all("cluster-join is stopping"));
+        // Nobody moves the deadline until the next daemon has joined, and that one may not know of the filters.
+        self.withdraw_short_bound(now, "its cluster-join restarts");
         let is_needed = self.view.state.holds_anything(self.view.me()) || self.view.peer_of_pair().is_some();
         if self.view.admitted() && !self.view.is_leaving() && is_needed {
             // Announces the restart. Otherwise the host would be fenced, with all its domains, as soon as it is silent.
@@ -46,7 +49,7 @@ impl Engine {
         }
     }
 
-    /// Reports that the whole host shuts down. The daemon is told to end right after this call.
+    /// Reports that the whole host shuts down.
     ///
     /// Returns whether the node should leave the cluster first. A node of a pair should leave if it holds nothing, so
     /// that the other node can go on alone. In a larger cluster the node stays: if it left, its vote would be missing
@@ -70,6 +73,32 @@ impl Engine {
         false
     }
 
+    /// Says in the log that this host shuts down, so that the leader takes its vote away if the others need that. The
+    /// other node of a pair has its own way to go on alone.
+    pub(super) fn announce_departure(&mut self, now: Now) {
+        let view = &self.view;
+        if !view.admitted() || view.is_leaving() || view.peer_of_pair().is_some() || !view.hears_majority(now) {
+            return;
+        }
+        let Some(value) = view.member(view.me()).map(departure_value) else { return };
+        let key = departure_key(view.me());
+        let put = Op::Put { key, value, if_revision: None, owner: KeyOwner::Cluster, connection: OWN_CONNECTION };
+        self.calls.submit(now, put);
+        self.has_announced_departure = true;
+    }
+
+    /// After [`super::Event::Departs`]: whether it would help nobody if the daemon went on.
+    #[must_use]
+    pub fn may_depart(&self, now: Now) -> bool {
+        let view = &self.view;
+        // A lapse of the lease is no reason to give up: a leader has one whenever it passes the lead on.
+        if !self.has_announced_departure || !view.hears_majority(now) || !view.has_heir(now) {
+            return true;
+        }
+        // Only its own entry in the log shows this node which others depart before it.
+        view.departs(view.me()) && !view.must_hand_over(now)
+    }
+
     /// This node has left the cluster. Refuses the calls that wait, closes the watchdog, and sets the time when the
     /// daemon ends.
     pub(super) fn left_now(&mut self, now: Now) {
@@ -80,8 +109,9 @@ impl Engine {
         self.out.extend(self.calls.answer_leave());
         self.out.extend(self.calls.refuse_all("cluster-join is stopping"));
         self.out.extend(self.leases.disarm_for_good());
-        // With two voters, the other node needs this node's vote before it can go on alone. So this node waits longer.
-        let wait = if self.view.voters().len() <= 2 { 5 * self.view.token_ms } else { 2 * self.view.token_ms };
+        // This node waits longer if the others need its vote before they can go on alone.
+        let is_needed = self.view.voters().len() <= 2 || self.view.must_hand_over(now);
+        let wait = if is_needed { 5 * self.view.token_ms } else { 2 * self.view.token_ms };
         self.view.leaving = Some(now.ms + wait);
         if self.view.leads()
             && let Some(next_leader) = self.view.best_next_leader()

@@ -46,6 +46,7 @@ mod way_back;
 
 use calls::Calls;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use cluster_conf::NodeId;
 use cluster_conf::job::{End, Job};
@@ -69,9 +70,14 @@ use crate::peer::Hello;
 use crate::state::State;
 pub use former::Survivor;
 pub use input::{Sources, read_input};
-pub use lease::{Reset, SealCall, Verb, Watchdog};
+pub use lease::{Deadline, FilterFault, Inspection, Reset, SealCall, Verb, Watchdog};
 pub use probe::Probe;
 pub use shorten::LogLength;
+
+/// How long a stopping daemon keeps running to hand the leadership over to another node.
+const HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long it keeps running to announce its restart, if that gains time. An election or a slow disk may lie in between.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,9 +126,13 @@ pub enum Event {
     Armed(Result<(), String>),
     /// The program that [`Action::Seal`] started has ended. `Err`: why it has failed.
     Sealed(Result<(), String>),
+    /// The answer to [`Deadline::Inspect`]. `Ok`: the filters are in place, and cut this host off when they close.
+    Inspected(Result<(), FilterFault>),
     /// The result of [`Action::Configuration`]. `Ok`: the file is on the disk; the text names other problems, and is
     /// empty if there are none. `Err`: why the file could not be written.
     Stored { version: u32, result: Result<String, String> },
+    /// The host shuts down, while others may stay. The daemon should go on until [`Engine::may_depart`].
+    Departs,
     /// The daemon is about to end.
     Stop,
 }
@@ -152,6 +162,7 @@ pub enum Action {
     /// Run the program that seals this host (blocks its network traffic), after any call of it that an earlier run has
     /// left.
     Seal(SealCall),
+    Deadline(Deadline),
     /// Record on the disk that this host is about to be reset, and why. `None` removes the record.
     Reset(Option<Reset>),
     /// Write this text to cluster.conf durably, and look up the addresses of its nodes.
@@ -189,6 +200,8 @@ pub struct Engine {
     seed: u64,
     /// This node's log has no entries yet.
     has_empty_log: bool,
+    /// This run has made the call which says that its host shuts down.
+    has_announced_departure: bool,
     /// The serial number of this run's present greeting. It grows each time the greeting changes.
     greeting: u64,
     /// The number of messages from other nodes that could not be read.
@@ -247,10 +260,15 @@ impl Engine {
         self.view.leads() || self.leases.is_disarming(&self.view) || !self.calls.is_idle()
     }
 
-    /// Whether this host's watchdog gets more time once the end of the daemon is in the log.
+    /// For how long the daemon may go on after [`Event::Stop`]. It is worth waiting for the log if that gives the watchdog
+    /// more time, or opens the filters.
     #[must_use]
-    pub fn restarts_long(&self) -> bool {
-        self.view.restarts_long()
+    pub fn ending_timeout(&self) -> Duration {
+        if self.view.restarts_long() || self.leases.withdraws_short_bound() {
+            ANNOUNCE_TIMEOUT
+        } else {
+            HANDOVER_TIMEOUT
+        }
     }
 
     /// Whether the client of this connection holds a lock or a key, or has an undecided call that may give it one.
@@ -274,6 +292,18 @@ impl Engine {
     #[must_use]
     pub fn is_sealed(&self) -> bool {
         self.leases.is_sealed()
+    }
+
+    /// Whether this host is sealed, or is past the deadline of filters on which the others rely.
+    #[must_use]
+    pub fn may_count_as_fenced(&self) -> bool {
+        self.leases.may_count_as_fenced()
+    }
+
+    /// The time from which this leader counts the leases of earlier leaders, if it need not count from its election.
+    #[must_use]
+    pub fn earlier_terms_ended(&self) -> Option<u64> {
+        self.leases.earlier_terms_ended()
     }
 
     /// The watchdog of the configuration in force.

@@ -27,6 +27,9 @@ pub struct Emptiness {
     pub needed: Vec<Needed>,
     /// The migrations away from the host. They are known only if this command runs on that host.
     pub migrations: Vec<Migration>,
+    /// A shutdown of the host would hand its vote over. That is checked together with `needed`.
+    #[serde(skip)]
+    pub hands_vote_over: bool,
 }
 
 /// A domain that is on the host, or is about to arrive there.
@@ -67,6 +70,9 @@ pub struct Needed {
     /// A volume's host is unknown, so it may be this one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unknown: bool,
+    /// The need ends with a resync, which has come so far.
+    #[serde(skip)]
+    pub resync_percent: Option<u8>,
 }
 
 pub fn show(cluster: &mut Cluster, node: &str, json: bool) -> anyhow::Result<Exit> {
@@ -93,6 +99,7 @@ impl Emptiness {
         cluster.catch_up()?;
         let (mut answer, situation) = read_domains(cluster, node)?;
         answer.needed = needed(cluster, &situation, node)?;
+        answer.hands_vote_over = situation.hands_vote_over(node);
         answer.empty = answer.on && answer.domains.is_empty() && answer.needed.is_empty();
         Ok(answer)
     }
@@ -155,7 +162,7 @@ fn read_domains(cluster: &mut Cluster, node: &str) -> anyhow::Result<(Emptiness,
     let migrations = run.and_then(|run| migrations(&run).ok()).unwrap_or_default();
     let on = maintenance.on;
     let lasting = maintenance.on && maintenance.lasting;
-    Ok((Emptiness { node: node.into(), on, lasting, empty: false, domains, needed: Vec::new(), migrations }, situation))
+    Ok((Emptiness { node: node.into(), on, lasting, domains, migrations, ..Emptiness::default() }, situation))
 }
 
 /// The progress of a domain that has to leave its host.
@@ -191,6 +198,14 @@ pub fn last_copy(situation: &Situation, domain: &str, volume: &str) -> Option<St
     Some(text)
 }
 
+/// The progress of the furthest resync of a copy in the mirror of `volume`. `None`: none is under way.
+fn resync_percent(situation: &Situation, domain: &str, volume: &str) -> Option<u8> {
+    let copies = situation.copies.get(domain)?;
+    let array = &copies.iter().find(|copy| copy.volume == volume)?.array;
+    let stale = copies.iter().filter(|copy| copy.array == *array && !copy.is_in_sync() && !situation.is_away(copy));
+    stale.filter(|copy| copy.progress().is_some()).map(|copy| copy.percent().unwrap_or(0)).max()
+}
+
 fn needed(cluster: &mut Cluster, situation: &Situation, node: &str) -> anyhow::Result<Vec<Needed>> {
     let unknown = |why| Needed { why: format!("{why}; its volumes may be on this host's disks"), ..Needed::default() };
     let (_, unreadable_records) = copies::entries(&mut cluster.client)?;
@@ -210,11 +225,19 @@ fn needed(cluster: &mut Cluster, situation: &Situation, node: &str) -> anyhow::R
                     "{volume} may be on this host's disks, because its host is unknown; see vg-tool pvs -o +pv_host"
                 )
             }
+            _ if situation.hands_vote_over(node) => format!(
+                "would stop if this host lost its power, because the others have no majority until a shutdown hands \
+                 its vote over; {advice}"
+            ),
             _ => format!("would stop, because the other hosts have no majority without this one; {advice}"),
         };
         let vote = *gap == Gap::Stall;
         let unknown = matches!(gap, Gap::UnknownHome(_));
-        needed.push(Needed { why: format!("{domain}: {why}"), passing: false, vote, unknown });
+        let resync_percent = match gap {
+            Gap::Data(volume) => resync_percent(situation, domain, volume),
+            _ => None,
+        };
+        needed.push(Needed { why: format!("{domain}: {why}"), passing: false, vote, unknown, resync_percent });
     }
 
     for (domain, copies) in situation.copies.iter().filter(|(domain, _)| situation.held.contains_key(*domain)) {

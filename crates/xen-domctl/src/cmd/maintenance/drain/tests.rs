@@ -16,14 +16,19 @@ fn looked(words: &[Vec<&str>]) -> Emptiness {
     for word in words {
         match word[..] {
             ["off"] => seen.on = false,
+            ["heir"] => seen.hands_vote_over = true,
             ["empty"] => seen.empty = true,
             ["needed", why] => {
                 seen.needed.push(Needed {
                     why: why.into(),
                     passing: why == "passing",
                     vote: why == "vote",
-                    unknown: false,
+                    ..Needed::default()
                 });
+            }
+            ["resync", percent] => {
+                let resync_percent = Some(percent.parse().unwrap());
+                seen.needed.push(Needed { why: "resync".into(), resync_percent, ..Needed::default() });
             }
             ["sent", bytes, allowance] => {
                 let domain = "web".into();
