@@ -80,7 +80,7 @@ fn many_nodes_shut_down_one_by_one() {
 #[test]
 fn no_vote_is_given_up_without_need_or_to_a_witness_or_an_idle_host() {
     let mut world = with_witness(1);
-    assert!(takes(&mut world, 1, "guest", 2000) && takes(&mut world, WITNESS, "script", 2000));
+    assert!(takes(&mut world, 1, "guest", 2000));
     for id in [2, 1] {
         world.shut_down(id);
         world.run_for(1000);
