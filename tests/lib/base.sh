@@ -106,7 +106,8 @@ wait_for() {
         [ "$(date +%s)" -lt "$deadline" ] || fail "gave up waiting for: $*"
         # In a long wait the looks would take a processor from what is waited for.
         looks=$((looks + 1)) look_pause=0.05
-        [ "$looks" -le 20 ] || look_pause=0.15
+        [ "$looks" -le 6 ] || look_pause=0.15
+        [ "$looks" -le 20 ] || look_pause=0.3
         sleep "${between_looks:-$look_pause}"
     done
     looks=0

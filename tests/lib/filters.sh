@@ -51,6 +51,8 @@ leaving() { in_ns 1 python3 "$top/tests/lib/python/frames.py" xenbr0 port1 "$swi
 arriving() { in_ns switch python3 "$top/tests/lib/python/frames.py" port1 xenbr0 "$host1" destination $net.1; }
 passes() {
     equal 'what leaves node 1' "$(leaving)" "$1"
+    # One of those frames has given node 1 a made-up MAC address.
+    for neighbour in 2 3; do in_ns $neighbour ip neigh flush to $net.1; done
     equal 'what reaches it' "$(arriving)" "$1"
 }
 is_open() { passes 'aoe short guest-arp guest-ssh guest-ssh6 ssh-out migration udp arp ssh6 ssh'; }
