@@ -29,7 +29,7 @@ const MAX_TEXT: usize = 512;
 pub enum Ended {
     /// The agents of a method succeeded. The node `by` ran them.
     Agent { method: String, by: String, what: String },
-    /// So much time has passed since the node's last lease that its watchdog has certainly reset it.
+    /// So much time has passed since the node's last lease that it is certainly sealed or reset.
     Watchdog { bound_ms: u64 },
     /// An attempt failed. `attempt` is the number of attempts that had failed before it.
     Failed { attempt: u32, what: String },

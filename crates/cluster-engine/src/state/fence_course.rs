@@ -119,7 +119,9 @@ impl State {
             Ended::Watchdog { bound_ms } => {
                 // The watchdog can have reset the node only if it was armed when the node was last a member.
                 if member.is_some_and(|member| member.armed && !member.is_present()) {
-                    let how = format!("its watchdog has reset it: {bound_ms} ms have passed since its last lease");
+                    let how = format!(
+                        "it is sealed or its watchdog has reset it: {bound_ms} ms have passed since its last lease"
+                    );
                     self.confirm(node, FenceEnd::Watchdog, "leader", &how, time, results);
                 }
             }

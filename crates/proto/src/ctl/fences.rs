@@ -59,7 +59,7 @@ pub struct FenceOperation {
 pub enum FenceEnd {
     /// The agents of `method` succeeded; the node `by` ran them.
     Agent { method: String, by: String },
-    /// So much time has passed that the host's watchdog has certainly reset it.
+    /// So much time has passed that the host is certainly sealed, or reset by its watchdog.
     Watchdog,
     /// A person confirmed that the node is off.
     Acknowledged { who: String },
