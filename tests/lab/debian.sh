@@ -107,6 +107,7 @@ outage_with_gates() {
         udevadm settle; for n in $(seq 40); do dmsetup message gate$n 0 fail_path $path; done; udevadm settle
         for n in $(seq 40); do dd if=/dev/mapper/gate$n of=/dev/null iflag=direct count=1 >/dev/null 2>&1 & done'
     await "$from" 30 '[ $(pgrep -cx -r D dd) = 40 ]'
+    gets_short_bound "$from"
     outage
     on "$from" 'export DM_DISABLE_UDEV=1; for n in $(seq 40); do dmsetup message gate$n 0 fail_if_no_path; done
         dmsetup remove --retry $(seq -f gate%g 40) nothing'
@@ -115,6 +116,7 @@ outage_with_gates() {
 networking() { under_writes restarts_networking; }
 restarts_networking() {
     for host in "$from" "$to"; do
+        gets_short_bound "$from"
         types "$host" 'systemctl restart networking'
         "$LAB" net timeout 10 sh -c 'until ping -c 1 -W 1 192.0.2.10; do :; done' >/dev/null || fail 'the guest does not answer after ten seconds'
         counts_on
@@ -130,6 +132,7 @@ restarts_units() {
     on "$from" 'mkdir -p /srv/restic; tar -C /srv/restic -xz
         printf "%s\n" RESTIC_REPOSITORY=/srv/restic RESTIC_PASSWORD=secret >/etc/default/domu-backup' <"$top/tests/golden/domu/restic-0.3.0.tar.gz"
     for units in "$(cd "$top/scripts/dist" && grep -l ^PartOf=fivenines -- *.service | xargs)" fivenines.target cluster-join; do
+        gets_short_bound "$from"
         types "$from" 'systemctl start --no-block domu-backup'
         await "$from" 150 'snapshot=$(realpath -e /dev/vg/web_backup); ls -l /proc/$(systemctl show -P MainPID domu-backup)/fd | grep -w $snapshot'
         former=$(on "$from" 'pidof cluster-join')
@@ -144,6 +147,7 @@ restarts_units() {
     # A restart that takes longer than the watchdog's timeout.
     on "$from" 'mkdir /run/systemd/system/cluster-join.service.d; cd /run/systemd/system/cluster-join.service.d
         printf "[Service]\nExecStartPre=sleep 12\n" >slow.conf; systemctl daemon-reload'
+    gets_short_bound "$from"
     types "$from" 'systemctl restart cluster-join; rm -r /run/systemd/system/cluster-join.service.d; systemctl daemon-reload'
 }
 
@@ -229,6 +233,7 @@ stalls() {
 system_stall() { under_writes stalls_twice; }
 stalls_twice() {
     for disks in vda 'vda vdb'; do
+        gets_short_bound "$from"
         # shellcheck disable=SC2086 # a list of disks
         stalls $disks
         # The length of the stall is the test.
@@ -246,16 +251,19 @@ has_lost_web() { [ "$(host_of_web)" = "$to" ]; }
 # fails_over COMMAND...: sets $took to the seconds from that command until the other host has the guest.
 fails_over() {
     find_web
+    gets_short_bound "$from"
     began=$(date +%s) servers=''
     "$@"
     between_looks=1 wait_for 60 has_lost_web
     took=$(($(date +%s) - began))
     echo "    $*: $to has the guest after $took s"
-    # A kernel answers without its disk. QEMU stops the processors at a reset, but exits only when its requests have ended.
-    ! "$LAB" net ping -c 1 -W 2 "192.168.100.${from#node}" >/dev/null || fail "$from still runs"
+    # A kernel answers without its disk, unless its filters are closed. QEMU stops the processors at a reset, but exits only when
+    # its requests have ended.
+    ! "$LAB" net ping -c 1 -W 2 "192.168.100.${from#node}" >/dev/null || fail "$from still answers"
     # shellcheck disable=SC2086 # a list of processes
     [ -z "$servers" ] || kill -KILL $servers
-    "$LAB" wait "$from" off --timeout 10
+    # The reset may take until the long bound, which is up to 11 s later.
+    "$LAB" wait "$from" off --timeout 21
     "$LAB" start "$from"
     all_is_well
 }

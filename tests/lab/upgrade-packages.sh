@@ -71,10 +71,21 @@ other_hosts() {
 last_host() {
     rolls node1 types node2 "$(grep '^rolling-upgrade ' "$tmp/rolled.log")"
     have_versions "$version" "$version" "$version"
+    gets_short_bound "$home"
     types "$home" 'xen-domctl scrub web'
 }
+# A drained host soon drops its filters, and a reboot takes them too. So a lock keeps them until the packages are installed, and
+# the look for them comes before the reboot.
 way_back() {
-    rolls node2 example fivenines-guide.7 downgrade
+    on node2 'cat >/root/ends-filters' <<'END'
+set -e
+has_filters() { for card in eth0 eth1; do tc filter show dev $card egress; tc filter show dev $card ingress; done | grep 0x5ea1; }
+for _ in $(seq 120); do ! has_filters >/dev/null || break; sleep 1; done
+has_filters || { echo 'there are no filters before the downgrade'; exit 1; }
+"$@"
+! has_filters || { echo 'the downgrade has left these filters'; exit 1; }
+END
+    rolls node2 example fivenines-guide.7 downgrade 's|apt-get|clvm-lock V_none -- sh /root/ends-filters &|'
     have_versions "$version" 0.6.0 "$version"
 }
 failover() {

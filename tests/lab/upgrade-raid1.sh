@@ -49,7 +49,9 @@ legs_are_equal
 on "$here" 'xen-domctl scrub web'
 
 echo "the guest's host loses its power"
+wait_for 30 has_short_bound "$here"
 loses_power_and_is_fenced "$here"
+fencings_of "$here" | tail -n 1 | grep ' 20... ms have passed' || fail "not the short bound: $(fencings_of "$here")"
 comes_back "$other"
 boots "$here"
 all_is_whole

@@ -236,6 +236,8 @@ is_off_before_the_start() {
 has_seal() { on "$1" 'dmesg | grep "this host is" | tail -n 1 | grep "is sealed"'; }
 # has_filters HOST: those that close by themselves.
 has_filters() { on "$1" '[ -s /run/cluster/cluster-join.filters ]'; }
+# has_short_bound HOST: the other nodes count on them.
+has_short_bound() { ask cluster-stat fences --json | jq --arg host "$1" '.nodes[] | select(.node == $host).short_bound' | grep '^[0-9]'; }
 # drops_frames HOST: the filters of both its NICs are closed. A broadcast reaches them even without a link.
 drops_frames() {
     # shellcheck disable=SC2016 # for the host's shell

@@ -30,6 +30,9 @@ in_guest() {
     "$top/tests/lab/guest-login" "$(cat "$LAB_DIR/password")" "$1" "$LAB" exec "$(host_of_web)" script -qc 'xen-domctl console web' /dev/null
 }
 find_web() { if [ "$(host_of_web)" = node1 ]; then from=node1 to=node2; else from=node2 to=node1; fi; }
+has_short_bound() { on node3 'cluster-stat fences --json' | jq --arg host "$1" '.nodes[] | select(.node == $host).short_bound' | grep '^[0-9]'; }
+# gets_short_bound HOST: if it does not, the notice slow-failover in the last output of the test says why.
+gets_short_bound() { wait_for 45 has_short_bound "$1"; }
 this_boot='cat /proc/sys/kernel/random/boot_id'
 all_is_well() {
     # A guest that boots while its mirror is filled takes a quarter of an hour.
@@ -71,14 +74,17 @@ has_all_numbers() {
 }
 counts_on() { wait_for 30 has_counted $(($(counted) + 2)); }
 all_boots() { for host in node1 node2; do on $host "$this_boot"; done && in_guest "$this_boot"; }
-# under_writes FUNCTION: neither a Xen host nor the guest boots for it, and the guest loses no number.
+# under_writes FUNCTION: neither a Xen host nor the guest boots for it, and the guest loses no number. Its host has the short
+# bound before and afterwards.
 under_writes() {
     find_web
     before=$(all_boots)
     counts
+    gets_short_bound "$from"
     "$1"
     counts_on
     all_is_well
+    gets_short_bound "$(host_of_web)"
     has_all_numbers
     equal 'the boots' "$(all_boots)" "$before"
 }
@@ -110,6 +116,7 @@ power_cut() {
 }
 survives_power_cut() {
     find_web
+    gets_short_bound "$from"
     "$LAB" kill "$from"
     wait_for 400 answers
     equal 'its host' "$(host_of_web)" "$to"
