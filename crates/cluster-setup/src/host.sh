@@ -167,8 +167,8 @@ disk_facts() {
     if [ -z "$group" ] && [ -n "${3-}" ] && [ "$(local_group_of "$disk")" = "$3" ]; then group=$3 is_local=true; fi
     address=$(table_lines | while read -r address path line; do
         [ "$(realpath -m -- "$path")" = "$disk" ] || continue
-        # The disk may have got the name of a dead one.
-        [ ! -e "$labels/$address.pv" ] || grep -qxF "$id" "$labels/$address.pv" || continue
+        # The disk may have got the name of a dead one. An interrupted run may be labelling it, so its id is read after the file.
+        [ ! -e "$labels/$address.pv" ] || grep -qxF "$(id_of "$1")" "$labels/$address.pv" || continue
         case $group:$line in [!:]* | *"$mark") echo "$address" ;; esac
     done)
     outer=''
@@ -176,7 +176,10 @@ disk_facts() {
     holds=$(signatures "$disk")
     case $group:$address:$holds in
         [!:]* | :e*:) ;;
-        :e*:LVM2_member) group=$(vg-tool pvs --nolocking --noheadings -o vg_name "$disk" | xargs) ;;
+        :e*:LVM2_member)
+            id=$(id_of "$1")
+            group=$(vg-tool pvs --nolocking --noheadings -o vg_name "$disk" | xargs)
+            ;;
         *)
             own=$(local_group_of "$disk")
             needs_blank "$1" ${own:+"To keep them, begin the cluster on that host, with create --vg $own."}
