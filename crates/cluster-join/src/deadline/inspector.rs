@@ -16,7 +16,7 @@ use nines_sys::bpf::Variable;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::{InterfaceFlags, if_nametoindex};
 
-use super::cards::Cards;
+use super::nics::Nics;
 use super::trial::{self, Answer};
 use super::ways_out;
 use crate::seal_filter::{Host, is_guest_port};
@@ -38,12 +38,12 @@ struct Circumstances {
     interfaces_up: BTreeSet<String>,
     own_addresses: BTreeSet<IpAddr>,
     ways_out: BTreeSet<String>,
-    cards_with_other_filters: BTreeSet<u32>,
+    nics_with_other_filters: BTreeSet<u32>,
     facts: Vec<String>,
 }
 
 impl Circumstances {
-    fn read(inspection: &Inspection, cards: &Cards) -> anyhow::Result<Self> {
+    fn read(inspection: &Inspection, nics: &Nics) -> anyhow::Result<Self> {
         let mut interfaces = BTreeSet::new();
         let mut interfaces_up = BTreeSet::new();
         let mut own_addresses = BTreeSet::new();
@@ -66,7 +66,7 @@ impl Circumstances {
             interfaces_up,
             own_addresses,
             ways_out: ways_out::list(Path::new("/sys")),
-            cards_with_other_filters: cards.with_other_filters()?,
+            nics_with_other_filters: nics.with_other_filters()?,
             facts: addresses.chain(inspection.foreign.iter().cloned()).collect(),
         })
     }
@@ -92,7 +92,7 @@ pub struct Inspector {
     hook: PathBuf,
     socket: PathBuf,
     deadline: Arc<io::Result<Variable>>,
-    cards: Cards,
+    nics: Nics,
     kept: Option<Kept>,
 }
 
@@ -102,12 +102,12 @@ fn unfit(error: &anyhow::Error) -> FilterFault {
 
 impl Inspector {
     pub fn new(hook: PathBuf, socket: &Path, deadline: Arc<io::Result<Variable>>) -> Self {
-        let cards = Cards::new(socket.with_extension("filters"));
-        Self { hook, socket: socket.to_owned(), deadline, cards, kept: None }
+        let nics = Nics::new(socket.with_extension("filters"));
+        Self { hook, socket: socket.to_owned(), deadline, nics, kept: None }
     }
 
     pub fn inspect(&mut self, inspection: &Inspection) -> Result<(), FilterFault> {
-        let has_filters = !self.cards.listed().map_err(|error| unfit(&error))?.is_empty();
+        let has_filters = !self.nics.listed().map_err(|error| unfit(&error))?.is_empty();
         if inspection.is_inherited && !has_filters {
             return Err(FilterFault::Unfit(NOTHING_INHERITED.into()));
         }
@@ -115,7 +115,7 @@ impl Inspector {
             Ok(deadline) => deadline,
             Err(error) => return Err(FilterFault::Unfit(format!("the kernel gives no BPF map: {error}"))),
         };
-        let circumstances = Circumstances::read(inspection, &self.cards).map_err(|error| unfit(&error))?;
+        let circumstances = Circumstances::read(inspection, &self.nics).map_err(|error| unfit(&error))?;
         let host = circumstances.host(inspection);
 
         let is_fresh = |kept: &Kept| {
@@ -127,7 +127,7 @@ impl Inspector {
             None => {
                 // The hook may be slow, and the filters may be missing or those of an earlier run. An error recurs below.
                 if has_filters {
-                    let _ = self.cards.attach(&BTreeSet::new(), circumstances.host(inspection), deadline);
+                    let _ = self.nics.attach(&BTreeSet::new(), circumstances.host(inspection), deadline);
                 }
                 let began = Instant::now();
                 let answer = trial::ask(&self.hook, &self.socket, &circumstances.facts);
@@ -135,7 +135,7 @@ impl Inspector {
                 Kept { answer, circumstances, given_at: Instant::now(), lasts }
             }
         };
-        let Answer { cards, mut verdict } = kept.answer.clone();
+        let Answer { nics, mut verdict } = kept.answer.clone();
         self.kept = Some(kept);
         if verdict.is_ok() && self.socket.with_extension("no-filters").exists() {
             verdict = Err(FilterFault::Unfit("its package is being downgraded or removed".into()));
@@ -143,19 +143,19 @@ impl Inspector {
 
         // After a refusal the others rely on the filters until the log has the withdrawal.
         if verdict.is_ok() || has_filters {
-            let indexes = indexes(&cards).map_err(|error| unfit(&error))?;
-            self.cards.attach(&indexes, host, deadline).map_err(|error| FilterFault::Leaks(format!("{error:#}")))?;
+            let indexes = indexes(&nics).map_err(|error| unfit(&error))?;
+            self.nics.attach(&indexes, host, deadline).map_err(|error| FilterFault::Leaks(format!("{error:#}")))?;
         }
         verdict
     }
 
     pub fn remove(&self) -> anyhow::Result<()> {
-        self.cards.detach()
+        self.nics.detach()
     }
 }
 
-fn indexes(cards: &[String]) -> anyhow::Result<BTreeSet<u32>> {
-    cards.iter().map(|card| if_nametoindex(card.as_str()).with_context(|| card.clone())).collect()
+fn indexes(nics: &[String]) -> anyhow::Result<BTreeSet<u32>> {
+    nics.iter().map(|nic| if_nametoindex(nic.as_str()).with_context(|| nic.clone())).collect()
 }
 
 #[cfg(test)]

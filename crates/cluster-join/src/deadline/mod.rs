@@ -4,8 +4,8 @@
 //! order in which the engine has asked for it. The filters and their variable outlive the daemon. Each run has a variable
 //! of its own, so it replaces or removes the filters of the run before.
 
-mod cards;
 mod inspector;
+mod nics;
 mod trial;
 mod ways_out;
 

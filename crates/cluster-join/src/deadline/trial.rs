@@ -1,7 +1,7 @@
 //! Asks the hook whether this host could be sealed, and which interfaces are its NICs.
 //!
 //! This is the hook's verb `try`, which changes nothing. With `SEAL_ROUTINE` in its environment the hook also prints
-//! `card NAME` for each NIC, and `leak` if it refuses because something would get past a filter. A hook that names no NIC,
+//! `nic NAME` for each NIC, and `leak` if it refuses because something would get past a filter. A hook that names no NIC,
 //! such as an administrator's own, promises nothing about filters.
 
 use std::path::Path;
@@ -19,13 +19,13 @@ const MAX_REASON: usize = 200;
 /// What the hook has said.
 #[derive(Debug, Clone)]
 pub struct Answer {
-    pub cards: Vec<String>,
+    pub nics: Vec<String>,
     pub verdict: Result<(), FilterFault>,
 }
 
 pub fn ask(hook: &Path, socket: &Path, facts: &[String]) -> Answer {
     run(hook, socket, facts).unwrap_or_else(|error| Answer {
-        cards: Vec::new(),
+        nics: Vec::new(),
         verdict: Err(FilterFault::Unfit(format!("{}: {error:#}", hook.display()))),
     })
 }
@@ -47,16 +47,16 @@ fn run(hook: &Path, socket: &Path, facts: &[String]) -> anyhow::Result<Answer> {
 }
 
 fn read_answer(output: &str, refusal: Option<String>, hook: &Path) -> Answer {
-    let cards: Vec<String> = output.lines().filter_map(|line| line.strip_prefix("card ")).map(str::to_owned).collect();
+    let nics: Vec<String> = output.lines().filter_map(|line| line.strip_prefix("nic ")).map(str::to_owned).collect();
     let verdict = match refusal {
         Some(why) if output.lines().any(|line| line == "leak") => Err(FilterFault::Leaks(why)),
         Some(why) => Err(FilterFault::Unfit(why)),
-        None if cards.is_empty() => {
+        None if nics.is_empty() => {
             Err(FilterFault::Unfit(format!("{} names no NIC: compare it with the package's file", hook.display())))
         }
         None => Ok(()),
     };
-    Answer { cards, verdict }
+    Answer { nics, verdict }
 }
 
 #[cfg(test)]
@@ -68,12 +68,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_hook_that_succeeds_and_names_a_card_allows_the_short_bound() {
-        assert_eq!(verdict("card eth0\ncard eth1\n", None), Ok(()));
-        for output in ["", "ok\n", "card"] {
+    fn only_a_hook_that_succeeds_and_names_a_nic_allows_the_short_bound() {
+        assert_eq!(verdict("nic eth0\nnic eth1\n", None), Ok(()));
+        for output in ["", "ok\n", "nic"] {
             assert!(matches!(verdict(output, None), Err(FilterFault::Unfit(_))), "{output}");
         }
-        assert_eq!(verdict("card eth0\n", Some("no gate")), Err(FilterFault::Unfit("no gate".into())));
-        assert_eq!(verdict("card eth0\nleak\n", Some("iscsi")), Err(FilterFault::Leaks("iscsi".into())));
+        assert_eq!(verdict("nic eth0\n", Some("no gate")), Err(FilterFault::Unfit("no gate".into())));
+        assert_eq!(verdict("nic eth0\nleak\n", Some("iscsi")), Err(FilterFault::Leaks("iscsi".into())));
     }
 }

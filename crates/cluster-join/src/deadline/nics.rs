@@ -27,7 +27,7 @@ struct Loaded {
     incoming: Classifier,
 }
 
-pub struct Cards {
+pub struct Nics {
     list: PathBuf,
     loaded: Option<Loaded>,
 }
@@ -36,7 +36,7 @@ fn place(interface: u32, direction: Direction) -> Place {
     Place { interface, direction, preference: PREFERENCE, handle: HANDLE }
 }
 
-impl Cards {
+impl Nics {
     pub fn new(list: PathBuf) -> Self {
         Self { list, loaded: None }
     }
@@ -54,11 +54,11 @@ impl Cards {
     pub fn with_other_filters(&self) -> anyhow::Result<BTreeSet<u32>> {
         let mut control = TrafficControl::open().context("netlink")?;
         let mut found = BTreeSet::new();
-        for card in self.listed()? {
+        for nic in self.listed()? {
             for direction in [Direction::Out, Direction::In] {
                 for preference in [PREFERENCE_OF_SEAL, PREFERENCE] {
-                    if control.has_other_filter(Place { preference, ..place(card, direction) }).context("netlink")? {
-                        found.insert(card);
+                    if control.has_other_filter(Place { preference, ..place(nic, direction) }).context("netlink")? {
+                        found.insert(nic);
                     }
                 }
             }
@@ -67,10 +67,10 @@ impl Cards {
     }
 
     /// Gives these NICs and the listed ones their filters. Replacing a filter costs no more than looking at it.
-    pub fn attach(&mut self, cards: &BTreeSet<u32>, host: Host, deadline: &Variable) -> anyhow::Result<()> {
+    pub fn attach(&mut self, nics: &BTreeSet<u32>, host: Host, deadline: &Variable) -> anyhow::Result<()> {
         let mut all = self.listed()?;
-        if !cards.is_subset(&all) {
-            all.extend(cards);
+        if !nics.is_subset(&all) {
+            all.extend(nics);
             self.write_list(&all).with_context(|| self.list.display().to_string())?;
         }
         let loaded = match self.loaded.take() {
@@ -86,34 +86,34 @@ impl Cards {
         let mut control = TrafficControl::open().context("netlink")?;
         // One NIC that refuses must not leave the others with the deadline of an earlier run.
         let mut result = Ok(());
-        for card in all {
+        for nic in all {
             for (direction, program) in [(Direction::Out, &loaded.outgoing), (Direction::In, &loaded.incoming)] {
-                if let Err(error) = control.replace(place(card, direction), program)
+                if let Err(error) = control.replace(place(nic, direction), program)
                     && error.raw_os_error() != Some(ENODEV)
                 {
-                    result = Err(error).with_context(|| format!("interface {card} of `ip link' takes no filter"));
+                    result = Err(error).with_context(|| format!("interface {nic} of `ip link' takes no filter"));
                 }
             }
         }
         result
     }
 
-    fn write_list(&self, cards: &BTreeSet<u32>) -> std::io::Result<()> {
-        let lines: Vec<String> = cards.iter().map(|card| format!("{card}\n")).collect();
+    fn write_list(&self, nics: &BTreeSet<u32>) -> std::io::Result<()> {
+        let lines: Vec<String> = nics.iter().map(|nic| format!("{nic}\n")).collect();
         let draft = self.list.with_extension("filters-new");
         fs::write(&draft, lines.concat())?;
         fs::rename(&draft, &self.list)
     }
 
     pub fn detach(&self) -> anyhow::Result<()> {
-        let cards = self.listed()?;
-        if cards.is_empty() {
+        let nics = self.listed()?;
+        if nics.is_empty() {
             return Ok(());
         }
         let mut control = TrafficControl::open().context("netlink")?;
-        for card in cards {
+        for nic in nics {
             for direction in [Direction::Out, Direction::In] {
-                control.remove(place(card, direction)).with_context(|| format!("interface {card} of `ip link'"))?;
+                control.remove(place(nic, direction)).with_context(|| format!("interface {nic} of `ip link'"))?;
             }
         }
         fs::remove_file(&self.list).with_context(|| self.list.display().to_string())
