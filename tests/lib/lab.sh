@@ -30,7 +30,7 @@ hosts_up() {
     # shellcheck disable=SC2034 # for base.sh
     last_check=mirrors_hold
     # It is built now, and cargo need not check that before each command.
-    export LAB_BIN="${LAB_BIN:-$top/target/static/x86_64-unknown-linux-gnu/demo/nines-lab}"
+    export LAB_BIN="${LAB_BIN:-$top/target/static/x86_64-unknown-linux-gnu/static/nines-lab}"
 }
 
 mirrors_hold() { legs_in_sync_are_equal && hand_overs_cost_nothing; }
