@@ -116,7 +116,7 @@ fn negotiate_timeout(driver: &impl Driver, wanted: i32) -> anyhow::Result<i32> {
 struct Timeouts {
     /// How long the device may go without being fed.
     usual: Duration,
-    /// The shortest one that its driver takes, if that is known.
+    /// The shortest timeout that the watchdog's driver accepts, if that is known.
     shortest: Option<Duration>,
 }
 

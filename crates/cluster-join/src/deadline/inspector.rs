@@ -21,7 +21,7 @@ use super::trial::{self, Answer};
 use super::ways_out;
 use crate::seal_filter::{Host, is_guest_port};
 
-/// An answer is kept for so many times as long as it took, so the hook gets a hundredth of a CPU.
+/// The hook's answer is kept for its run time multiplied by this factor, so the hook gets a hundredth of a CPU.
 const KEEP_FACTOR: u32 = 100;
 const LONGEST_KEEP: Duration = Duration::from_secs(60);
 /// When the lease has ended, an answer may be this old.

@@ -18,9 +18,9 @@ use crate::engine::{Action, Now, View};
 use crate::peer::Peer;
 use crate::state::MemberRecord;
 
-/// A voter stops reporting after so many token times. A leader without reports counts from its election.
+/// How many token times a voter goes on reporting. A leader without reports counts from its election.
 const REPORTING_TOKENS: u64 = 5;
-/// Two clocks may differ by one part in so many, and each is rounded to milliseconds.
+/// Two clocks may differ by 1 ms in `DRIFT_PARTS` ms, and each is rounded to milliseconds.
 const DRIFT_PARTS: u64 = 500;
 const ROUNDING_MS: u64 = 2;
 

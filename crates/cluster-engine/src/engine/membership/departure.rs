@@ -2,7 +2,7 @@
 //! the others would have no majority without it.
 //!
 //! 1. The node says in the log that it departs. It goes on voting. If it leads, another node takes over.
-//! 2. The leader takes away just so many votes, of absent and of departing nodes, that the nodes that stay are a
+//! 2. The leader takes votes from absent and departing nodes, and only until the nodes that stay are a
 //!    majority. Of three voters, one is left.
 //! 3. The node ends when that change is complete, or when its time is up.
 //! 4. The votes come back as those of any learner do: see `voters.rs`.
@@ -11,8 +11,8 @@
 //! this file decides is only when it is proposed. A change of several votes has two entries, and a majority of the old
 //! voters must store both. The second one is made only when the first is committed, and tells them so. So every old
 //! majority has a node that knows the first entry to be in force. Even after a crash, that node leads only with a
-//! majority of the new voters, and it elects no node whose log is older. So the rebooted node and one that has missed it
-//! all cannot go on without the last host. A change of one vote needs one entry, because the two majorities overlap.
+//! majority of the new voters, and it elects no node whose log is older. So the rebooted node and a node that was absent
+//! cannot go on without the last host. A change of one vote needs one entry, because the two majorities overlap.
 //!
 //! A crash before the change is complete costs the majority until the node is back, as any crash of that node would. The
 //! next leader then completes or drops the change. No lock changes hands here: a node that loses its vote keeps what it
@@ -87,7 +87,7 @@ impl View {
         if !staying.contains(&self.me()) || !staying.iter().any(|node| self.is_heir(now, *node)) {
             return Vec::new();
         }
-        // The absent nodes lose their votes first: one that only reboots is back sooner.
+        // The absent nodes lose their votes first, because a rebooting node is likely to return sooner.
         going.sort_by_key(is_departing);
         let may_keep_vote = staying.len() - 1;
         going.truncate(going.len().saturating_sub(may_keep_vote));
