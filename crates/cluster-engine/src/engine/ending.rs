@@ -84,19 +84,20 @@ impl Engine {
         let key = departure_key(view.me());
         let put = Op::Put { key, value, if_revision: None, owner: KeyOwner::Cluster, connection: OWN_CONNECTION };
         self.calls.submit(now, put);
-        self.has_announced_departure = true;
+        self.departure_announced_at = Some(now.ms);
     }
 
     /// After [`super::Event::Departs`]: whether it would help nobody if the daemon went on.
     #[must_use]
     pub fn may_depart(&self, now: Now) -> bool {
         let view = &self.view;
+        let Some(announced_at) = self.departure_announced_at else { return true };
         // A lapse of the lease is no reason to give up: a leader has one whenever it passes the lead on.
-        if !self.has_announced_departure || !view.hears_majority(now) || !view.has_heir(now) {
+        if !view.hears_majority(now) {
             return true;
         }
-        // Only its own entry in the log shows this node which others depart before it.
-        view.departs(view.me()) && !view.must_hand_over(now)
+        // Only its own entry in the log shows this node what the others hold, and which of them depart before it.
+        view.departs(view.me()) && !view.must_hand_over(now) && !view.may_have_to_hand_over(now, announced_at)
     }
 
     /// This node has left the cluster. Refuses the calls that wait, closes the watchdog, and sets the time when the

@@ -200,8 +200,8 @@ pub struct Engine {
     seed: u64,
     /// This node's log has no entries yet.
     has_empty_log: bool,
-    /// This run has made the call which says that its host shuts down.
-    has_announced_departure: bool,
+    /// When this run made the call which says that its host shuts down.
+    departure_announced_at: Option<u64>,
     /// The serial number of this run's present greeting. It grows each time the greeting changes.
     greeting: u64,
     /// The number of messages from other nodes that could not be read.

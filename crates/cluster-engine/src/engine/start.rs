@@ -128,7 +128,7 @@ impl Engine {
             view,
             seed,
             has_empty_log,
-            has_announced_departure: false,
+            departure_announced_at: None,
             greeting: 0,
             malformed: 0,
             overflows: 0,

@@ -1,5 +1,6 @@
 //! Several engines that run as in the daemon, on a clock that the test controls.
 
+mod departure;
 mod early;
 mod failing;
 mod fencing;

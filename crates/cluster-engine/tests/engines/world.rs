@@ -248,6 +248,16 @@ impl World {
         self.step(id, Event::Stop);
     }
 
+    /// An orderly shutdown of a host that holds nothing. Returns how many milliseconds its daemon has held it up.
+    pub fn shut_down(&mut self, id: u64) -> u64 {
+        self.step(id, Event::Departs);
+        let waited_ms = self.within(15_000, |world| world.engine(id).may_depart(world.time()));
+        self.step(id, Event::Stop);
+        self.deliver();
+        self.end(id);
+        waited_ms
+    }
+
     pub fn runs(&self, id: u64) -> bool {
         self.hosts[&id].engine.is_some()
     }

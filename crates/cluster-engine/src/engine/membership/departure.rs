@@ -76,6 +76,14 @@ impl View {
         (is_changing || staying <= voters.len() / 2) && self.has_heir(now)
     }
 
+    /// Whether the others' majority rests on a voter that has been silent since the time `since`. A node that has just
+    /// died counts as present for the token time.
+    pub(crate) fn may_have_to_hand_over(&self, now: Now, since: u64) -> bool {
+        let voters = self.voters();
+        let surely_stays = |node: &&NodeId| self.stays(now, **node) && self.peers.is_heard_after(**node, since);
+        voters.iter().filter(surely_stays).count() <= voters.len() / 2 && self.has_heir(now)
+    }
+
     /// For a leader: the voters that must lose their votes, so that a departure does not end the majority.
     pub(super) fn votes_to_give_up(&self, now: Now) -> Vec<NodeId> {
         let mut going = self.voters();

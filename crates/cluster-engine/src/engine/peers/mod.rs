@@ -194,6 +194,11 @@ impl Peers {
         heard.is_some_and(|heard| self.unpaused_ms(now) < heard.ms + token_ms)
     }
 
+    /// Whether a message of `node` has arrived after the time `ms`.
+    pub fn is_heard_after(&self, node: NodeId, ms: u64) -> bool {
+        self.others.get(&node).and_then(|peer| peer.heard).is_some_and(|heard| heard.at > ms)
+    }
+
     /// Whether `node` is present, not counting messages that queued up during a long pause of this process. These
     /// messages are read just after the pause, although `node` may have failed long before.
     pub fn is_freshly_heard(&self, now: Now, node: NodeId, token_ms: u64) -> bool {
