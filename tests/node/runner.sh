@@ -159,6 +159,14 @@ runs 1 'setup one two three' lab/left
 equal 'the counts' "$(tail -n 1 "$tmp/out")" '1 passed, 3 failed, 0 skipped'
 rm tests/lab/left.sh
 
+echo 'a test that does not say that it is in steps counts as a whole'
+sed '/^# In steps/d' tests/lab/s.sh >tests/lab/whole.sh
+chmod +x tests/lab/whole.sh
+touch "$tmp/break-three"
+runs 1 'setup one two three' lab/whole
+equal 'the counts' "$(tail -n 1 "$tmp/out")" '0 passed, 1 failed, 0 skipped'
+rm "$tmp/break-three" tests/lab/whole.sh
+
 echo "two runs at once keep each other's results"
 recorded lab/a 2 failed
 recorded lab/z 2 failed

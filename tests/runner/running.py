@@ -68,9 +68,10 @@ def run(batch: list[Unit], until: float | None) -> Iterator[Result]:
         pipe = Path(folder, "steps")
         os.mkfifo(pipe)
         settings = {
-            "TEST_STEPS": str(pipe),
+            # A test that is not known to be in steps passes or fails as a whole.
+            "TEST_STEPS": str(pipe) if batch[0].step else "",
             "TEST_EVIDENCE": str(evidence),
-            "TEST_UNTIL": f"{until:.0f}" if until else "",
+            "TEST_UNTIL": f"{until:.0f}" if until and batch[0].step else "",
         }
         with open(pipe, "r+b", buffering=0) as steps:
             process = subprocess.Popen(
