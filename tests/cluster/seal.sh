@@ -89,6 +89,9 @@ for folder in kernel/dlm/gfs bus/pci/drivers/pciback/0000:03:00.0 'block/etherd!
     refuses "${folder##*/}" seal
     rmdir "$tmp/sys/$folder"
 done
+in_ns 3 sh -ec 'tc qdisc delete dev eth1 clsact 2>/dev/null || :; tc qdisc add dev eth1 ingress'
+refuses 'has the qdisc ingress' try
+in_ns 3 tc qdisc delete dev eth1 ingress
 in_ns 3 sh -ec 'tc qdisc replace dev eth1 clsact; tc filter add dev eth1 egress pref 1 bpf da bytecode "1,6 0 0 0"'
 refuses 'another filter with pref 1' try
 in_ns 3 tc filter delete dev eth1 egress pref 1

@@ -12,6 +12,7 @@ use anyhow::Context;
 use nines_sys::bpf::{Classifier, Variable};
 use nines_sys::tc::{Direction, Place, TrafficControl};
 use nix::libc::ENODEV;
+use nix::net::if_::if_indextoname;
 
 use crate::seal_filter::Host;
 
@@ -91,7 +92,7 @@ impl Nics {
                 if let Err(error) = control.replace(place(nic, direction), program)
                     && error.raw_os_error() != Some(ENODEV)
                 {
-                    result = Err(error).with_context(|| format!("interface {nic} of `ip link' takes no filter"));
+                    result = Err(error).with_context(|| format!("{} takes no filter", name_of(nic)));
                 }
             }
         }
@@ -113,9 +114,13 @@ impl Nics {
         let mut control = TrafficControl::open().context("netlink")?;
         for nic in nics {
             for direction in [Direction::Out, Direction::In] {
-                control.remove(place(nic, direction)).with_context(|| format!("interface {nic} of `ip link'"))?;
+                control.remove(place(nic, direction)).with_context(|| name_of(nic))?;
             }
         }
         fs::remove_file(&self.list).with_context(|| self.list.display().to_string())
     }
+}
+
+fn name_of(nic: u32) -> String {
+    if_indextoname(nic).map_or_else(|_| format!("interface {nic}"), |name| name.to_string_lossy().into_owned())
 }
