@@ -9,6 +9,7 @@ use nines_proto::records::Loss;
 use nines_proto::records::mirrors::whole_name;
 
 use crate::exposure::{Exposure, Gap};
+use crate::place::Board;
 use crate::situation::Situation;
 
 /// The consequences of one change.
@@ -92,12 +93,31 @@ impl Situation {
     /// Only [`Forecast::stops`] of [`Self::forecast_without`].
     #[must_use]
     pub fn stops_without(&self, host: &str) -> Vec<Exposure> {
+        self.stops(&[host], self.has_last_vote(host))
+    }
+
+    /// Whether the others have no majority without `host`.
+    fn has_last_vote(&self, host: &str) -> bool {
         let present = self.present_voters();
         let going = self.going_before(host).len();
         let is_spare = self.has_spare_vote && (going == 0 || present - going > self.majority());
         // The host of a pair that leaves gives up its vote.
-        let ends_majority = self.is_member(host) && self.voters.contains(host) && !is_spare && !self.is_pair;
-        self.stops(&[host], ends_majority)
+        self.is_member(host) && self.voters.contains(host) && !is_spare && !self.is_pair
+    }
+
+    /// The domains that are about to start on an idle host, but never will if `host` goes first: a vote is handed only to
+    /// a host that has a guest already.
+    #[must_use]
+    pub fn starts_that_need_vote_of(&self, host: &str) -> Vec<&str> {
+        if !self.has_last_vote(host) || self.hands_vote_over(host) {
+            return Vec::new();
+        }
+        let board = Board::new(self);
+        let is_heir = |node: &str| node != host && self.possible_heirs.contains(node);
+        let placeable = self
+            .waiting()
+            .filter(|(domain, enrolment)| board.choose_except(domain, enrolment, |node| !is_heir(node)).is_some());
+        placeable.map(|(domain, _)| domain).collect()
     }
 
     /// Whether `host` would hand its vote over if it shut down or left, and the others needed it. This foretells what

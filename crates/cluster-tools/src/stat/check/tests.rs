@@ -284,6 +284,18 @@ fn a_vote_is_handed_only_to_a_host_of_this_release_that_has_a_guest_and_a_vote()
 }
 
 #[test]
+fn the_last_vote_stays_until_an_idle_host_has_taken_a_stopped_guest() {
+    let awaited = |change: fn(&mut Status), is_stopped: bool| {
+        let mut situation = changed(change, &[]).situation;
+        situation.held.retain(|_, _| !is_stopped);
+        situation.starts_that_need_vote_of("xen3.san").join(" ")
+    };
+    assert_eq!(awaited(two_votes, true), "web");
+    assert_eq!(awaited(two_votes, false), "");
+    assert_eq!(awaited(|_| (), true), "", "a vote is spare");
+}
+
+#[test]
 fn what_would_go_wrong_next_is_told_with_its_cause() {
     let copy = |id: &str, home: &str| json!({"volume": id, "id": id, "array": "a", "current": true, "home": home});
     let copies = json!({"generation": 1, "copies": [copy("a", "xen1.san"), copy("b", "xen2.san")]});

@@ -62,7 +62,7 @@ pub enum State {
 #[derive(Debug, Default, Serialize)]
 pub struct Needed {
     pub why: String,
-    /// The need is temporary: vg-keeper is about to stop using the copy on this host.
+    /// The need is temporary: a keeper is about to stop using the copy on this host, or to start a domain.
     pub passing: bool,
     /// The host's vote is needed, and not its disks.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -238,6 +238,11 @@ fn needed(cluster: &mut Cluster, situation: &Situation, node: &str) -> anyhow::R
             _ => None,
         };
         needed.push(Needed { why: format!("{domain}: {why}"), passing: false, vote, unknown, resync_percent });
+    }
+
+    for domain in situation.starts_that_need_vote_of(node) {
+        let why = format!("{domain}: is about to start on another host, which needs this one's vote for that");
+        needed.push(Needed { why, passing: true, vote: true, ..Needed::default() });
     }
 
     for (domain, copies) in situation.copies.iter().filter(|(domain, _)| situation.held.contains_key(*domain)) {
