@@ -125,6 +125,7 @@ impl Engine {
                 self.leases.notes(),
                 self.stall_notes(now),
                 view.former_notes(),
+                view.departure_notes(now),
                 self.fencer.unfence_notes(view),
                 self.fencer.notes(now, view, &self.leases),
                 self.fencer.boot_notes(now, view, !self.calls.is_empty()),

@@ -47,6 +47,17 @@ fn without_an_heir_a_node_keeps_its_vote_and_is_not_delayed() {
 }
 
 #[test]
+fn a_shutdown_is_told_from_a_death() {
+    let mut world = cluster(5);
+    world.shut_down(4);
+    world.crash(5);
+    world.wait(10);
+
+    let notes: Vec<String> = world.status(1).notes.into_iter().map(|note| note.what).collect();
+    assert_eq!(notes, ["n4 has shut down, and is not back yet"]);
+}
+
+#[test]
 fn the_announcement_has_its_golden_bytes() {
     let mut world = cluster(3);
     world.shut_down(2);

@@ -103,9 +103,11 @@ fn absence_note(status: &Status, member: &Member) -> Option<Note> {
         MemberState::Lost if status.quorate => {
             format!("{name} is lost: it has died or is cut off; it is fenced if it held a lock or a key")
         }
-        MemberState::Lost => format!("{name} is lost"),
         MemberState::Absent if *name == status.node && !status.quorate => return None,
-        MemberState::Absent if is_heard => format!("{name} is connected, and joins when there is a majority"),
+        MemberState::Lost | MemberState::Absent if is_heard => {
+            format!("{name} is connected, and joins when there is a majority")
+        }
+        MemberState::Lost => format!("{name} is lost"),
         MemberState::Absent => format!("{name} has not joined: is cluster-join running there?"),
         MemberState::Fenced if is_heard => format!("{name} was fenced, and is heard again: it joins after a reboot"),
         MemberState::Fenced => {

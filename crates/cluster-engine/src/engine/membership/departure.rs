@@ -26,10 +26,11 @@
 //! `Situation::hands_vote_over` in the crate `xen-plan` foretells this for the programs that advise an administrator.
 
 use cluster_conf::NodeId;
+use nines_proto::ctl::{Note, NoteKind};
 use nines_proto::records::keys::DEPARTURES;
 
 use crate::engine::{Now, View};
-use crate::state::MemberRecord;
+use crate::state::{MemberRecord, Standing};
 
 /// The key in which `node` says that its host shuts down. It belongs to the cluster, so the node holds nothing by it, and
 /// nodes of 0.6.0 keep it like any other.
@@ -48,6 +49,20 @@ impl View {
         let Some(member) = self.member(node) else { return false };
         let announcement = self.state.keys.get(&departure_key(node));
         member.has_left() || announcement.is_some_and(|entry| entry.value == departure_value(member))
+    }
+
+    /// Notes about the nodes that are away after an orderly shutdown. One that holds something has another note.
+    pub(crate) fn departure_notes(&self, now: Now) -> Vec<Note> {
+        let mut notes = Vec::new();
+        for (&node, member) in &self.state.members {
+            let is_away = member.standing == Standing::Lost && !self.is_here(now, node);
+            let is_harmless = !self.state.protected(node) && self.state.fencing.pending(node).is_none();
+            if is_away && is_harmless && self.departs(node) {
+                let name = self.conf.name_of(node);
+                notes.push(Note::new(NoteKind::Lost, format!("{name} has shut down, and is not back yet")).about(name));
+            }
+        }
+        notes
     }
 
     pub(super) fn is_here(&self, now: Now, node: NodeId) -> bool {

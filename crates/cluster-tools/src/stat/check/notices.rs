@@ -1,7 +1,7 @@
 //! Collects the notices: what is worth knowing, but is no problem. They leave the level of the check as it is.
 
 use nines_cli::age;
-use nines_proto::ctl::{FenceNode, Note, NoteKind, Role};
+use nines_proto::ctl::{FenceNode, Note, NoteKind, Role, Status};
 use nines_proto::records::Failovers;
 use nines_proto::records::outages::{CLOCKS, Failover};
 use xen_plan::Holder;
@@ -52,14 +52,18 @@ pub fn of_one_host(survey: &Survey) -> Option<Finding> {
     Some(Finding::notice(Cause::OneHost, note))
 }
 
-/// A notice if one host has the only vote of a cluster that is larger than a pair. The absent nodes are findings.
-fn of_sole_voter(survey: &Survey) -> Option<Finding> {
-    let status = &survey.status;
+/// The host that has the only vote of a cluster that is larger than a pair.
+fn sole_voter(status: &Status) -> Option<&String> {
     let configured_votes = status.members.iter().filter(|member| member.votes > 0).count();
     if status.votes_expected != 1 || configured_votes <= 2 {
         return None;
     }
-    let node = status.members.iter().find(|member| member.role == Role::Voter)?.name.clone();
+    status.members.iter().find(|member| member.role == Role::Voter).map(|member| &member.name)
+}
+
+/// A notice if there is a sole voter. The absent nodes are findings.
+fn of_sole_voter(survey: &Survey) -> Option<Finding> {
+    let node = sole_voter(&survey.status)?.clone();
     let what = format!("{node} has the only vote until another node is back: without it, the cluster needs a person");
     Some(Finding::notice(Cause::SoleVoter { node }, Note::new(NoteKind::Lost, what).with("cluster-stat nodes")))
 }
@@ -69,7 +73,8 @@ fn of_slow_failovers(survey: &Survey) -> Vec<Finding> {
     let mut notices = Vec::new();
     for FenceNode { node, bound, why_long, .. } in &survey.fences.nodes {
         let (Some(seconds), Some(why)) = (bound, why_long) else { continue };
-        if survey.situation.is_member(node) {
+        // Nobody takes over from a sole voter.
+        if survey.situation.is_member(node) && sole_voter(&survey.status) != Some(node) {
             let what = format!("if {node} fails, the others wait up to {seconds} s for its watchdog: {why}");
             notices
                 .push(Finding::notice(Cause::SlowFailover { node: node.clone() }, Note::new(NoteKind::Devices, what)));
