@@ -232,6 +232,9 @@ stalls() {
 }
 system_stall() { under_writes stalls_twice; }
 stalls_twice() {
+    # Earlier steps have ended leases on purpose.
+    for host in "$from" "$to"; do on "$host" 'rm -f /run/cursor; journalctl -qn 1 --cursor-file /run/cursor >/dev/null'; done
+    news='journalctl -u cluster-join --after-cursor "$(cat /run/cursor)"'
     for disks in vda 'vda vdb'; do
         gets_short_bound "$from"
         # shellcheck disable=SC2086 # a list of disks
@@ -241,10 +244,11 @@ stalls_twice() {
         # shellcheck disable=SC2086
         kill -CONT $servers
         counts_on
-        ! on "$from" 'journalctl -u cluster-join' | grep -e 'resets itself' || fail 'its lease has ended'
+        on "$from" "$news" >"$tmp/news"
+        ! grep 'resets itself' "$tmp/news" || fail 'its lease has ended'
         wait_for 150 is_well "$from"
     done
-    equal 'stalls that the other host has reported' "$(on "$to" 'journalctl -u cluster-join' | grep -c "$from has waited for its system disk")" 2
+    equal 'stalls that the other host has reported' "$(on "$to" "$news" | grep -c "$from has waited for its system disk")" 2
 }
 
 has_lost_web() { [ "$(host_of_web)" = "$to" ]; }
