@@ -98,7 +98,8 @@ pub fn start(lab: &Lab, node: Node, settings: &Settings) -> Result<()> {
     }
 
     let log = lab.node_dir(node).join("emulator.log");
-    emulator::start(&qemu(lab, node, settings, &disks), &log, &sockets.join("qmp"))
+    let program = if settings.xen { image::xen_emulator()? } else { "qemu-system-x86_64".to_owned() };
+    emulator::start(&qemu(&program, lab, node, settings, &disks), &log, &sockets.join("qmp"))
         .with_context(|| node.to_string())?;
     no_space::start(lab, node, &log)?;
     for interface in Interface::ALL {
@@ -109,7 +110,7 @@ pub fn start(lab: &Lab, node: Node, settings: &Settings) -> Result<()> {
     Ok(())
 }
 
-fn qemu(lab: &Lab, node: Node, settings: &Settings, disks: &[Disk]) -> Command {
+fn qemu(program: &str, lab: &Lab, node: Node, settings: &Settings, disks: &[Disk]) -> Command {
     let sockets = lab.sockets(node);
     let boot = sockets.join("boot");
     let file = |name: &str| boot.join(name).display().to_string();
@@ -120,7 +121,7 @@ fn qemu(lab: &Lab, node: Node, settings: &Settings, disks: &[Disk]) -> Command {
     let cpu = [CPU, if settings.xen { "" } else { CPU_WITHOUT_XEN }].concat();
 
     let mut command = net::inside(lab);
-    command.args(["qemu-system-x86_64", "-name", &node.to_string(), "-no-user-config", "-nodefaults"]);
+    command.args([program, "-name", &node.to_string(), "-no-user-config", "-nodefaults"]);
     command.args(["-display", "none", "-accel", "tcg,thread=multi", "-cpu", &cpu, "-m", &settings.mem.to_string()]);
     // A host that resets stays off, as if its power had been cut: `lab start` switches it on.
     command.args(["-no-reboot", "-device", "i6300esb", "-action", "watchdog=reset", "-rtc", "base=utc"]);

@@ -99,6 +99,16 @@ fn cache_dir() -> Result<PathBuf> {
     Ok(dir.context("neither FIVENINES_CACHE nor HOME is set")?.join("lab").join(suite.trim()))
 }
 
+/// The emulator for a host with Xen. It depends on the version of Xen, and is fetched if it is missing.
+///
+/// # Errors
+/// It cannot be fetched.
+pub fn xen_emulator() -> Result<String> {
+    let output = script("emulator").stdout(Stdio::piped()).stderr(Stdio::inherit()).output()?;
+    succeeded(output.status).context("emulator")?;
+    Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
+}
+
 /// A program built along with this one, statically linked.
 ///
 /// # Errors
