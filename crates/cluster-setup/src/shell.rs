@@ -82,3 +82,20 @@ fn distinct_lines(text: &str) -> String {
     }
     lines.join("; ")
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::SCRIPT;
+
+    #[test]
+    fn no_file_of_the_script_replaces_a_function_of_another_by_accident() {
+        let defined = SCRIPT.lines().filter_map(|line| line.split_once("() ")).map(|(name, _)| name);
+        let functions =
+            defined.filter(|name| name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_'));
+        let mut seen = BTreeSet::new();
+        let replaced: Vec<&str> = functions.filter(|name| !seen.insert(*name)).collect();
+        assert_eq!(replaced, ["say"]);
+    }
+}

@@ -56,13 +56,13 @@ may_lose() {
 }
 
 # Whether each running domain has all its copies.
-is_whole() {
+has_all_copies() {
     domains=$(xen-domctl list --cluster --json) && copies=$(xen-domctl copies --json) &&
         printf '%s\n' "$domains" "$copies" | jq -es 'map(select(.host // "" | . != "").name) as $held
             | all(select(.current == false).domain | IN($held[]) | not)' >/dev/null
 }
 # A resync or a migration may take hours. cluster-stat shows it.
-await_copies() { until is_whole; do sleep 5; done; }
+await_copies() { until has_all_copies; do sleep 5; done; }
 
 # vacate NODE: its vote stays, so only its disks count.
 vacate() {
