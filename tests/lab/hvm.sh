@@ -23,19 +23,25 @@ builder = "hvm"
 name = "dos"
 memory = 64
 disk = [ 'phy:vg/dos,ioemu:hda,w', 'phy:vg/more,ioemu:hdb,w' ]
+vif = [ 'bridge=guests,model=e1000' ]
 serial = "file:/run/dots"
 vnc = 0
 END
 prints() { await node1 60 'grep -q "[.]\{20\}" /run/dots'; }
+on node1 'ip link add guests up type bridge'
+# Beside the port for Xen's drivers there is qemu's tap.
+has_ports() { equal "the bridge's ports" "$(on node1 'ls /sys/class/net/guests/brif' | sed 's/^vif[0-9]*//' | xargs)" "$1"; }
 boots() { on node1 'cat /run/dots' | grep -ac 'B[.]' || :; }
 
 on node1 'xen-domctl create dos'
 prints
 equal 'boots' "$(boots)" 1
+has_ports '.0 .0-emu'
 on node1 'xen-domctl save dos /var/tmp/dos.xen && rm /run/dots && ! dmsetup ls | grep vg-'
 on node1 'xen-domctl restore /var/tmp/dos.xen'
 prints
 equal 'boots after the restore' "$(boots)" 0
+has_ports '.0 .0-emu'
 
 echo 'for a backup of two disks it is paused, and goes on'
 on node1 'apt-get -qq install jq >/dev/null && domu-backup dos /var/tmp/dos && : >/run/dots'
@@ -45,6 +51,7 @@ on node1 'domu-restore /var/tmp/dos again && vg-tool lvchange -aey vg/again vg/a
 on node1 'head -c 512 /dev/vg/again' | cmp - "$tmp/sector"
 equal 'the second disk' "$(on node1 'head -n 1 /dev/vg/again_more; vg-tool lvchange -an vg/again vg/again_more')" more
 on node1 'xen-domctl destroy dos'
+has_ports ''
 
 echo 'not so if a disk is a snapshot'
 on node1 'vg-tool lvcreate -s -L 4M -n cow vg/more && vg-tool vgchange -an vg && sed -i s,vg/more,vg/cow, /etc/xen/dos.cfg && xen-domctl create dos'
