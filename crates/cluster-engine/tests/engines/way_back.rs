@@ -1,5 +1,7 @@
 //! After an outage no step waits for a timer that the token sets.
 
+use cluster_engine::engine::Event;
+
 use crate::world::{World, lock, text};
 
 const TOKEN: u64 = 5000;
@@ -44,5 +46,20 @@ fn a_host_that_was_lost_has_a_lease_as_soon_as_it_is_back() {
     for round in 0..10 {
         outage(&mut world, &ids, &[2 + round / 2 % 2], 4 * TOKEN + round * 340);
         world.run(2 * TOKEN);
+    }
+}
+
+#[test]
+fn a_leader_that_passes_the_lead_on_announces_no_reset() {
+    let mut world = cluster(&[1, 2, 3, 4, 5]);
+    // The second leader has had a lease as a follower, long ago.
+    for _ in 0..2 {
+        world.run(3 * TOKEN);
+        let leader = world.leader().unwrap();
+        world.step(leader, Event::Stop);
+        world.within(TOKEN, |world| world.leader().is_some_and(|next| next != leader));
+        world.run(TOKEN);
+        let lines = &world.hosts[&leader].lines;
+        assert!(!lines.iter().any(|line| line.contains("resets itself")), "{lines:#?}");
     }
 }

@@ -295,14 +295,16 @@ impl Leases {
             self.fed_until = lease + grace;
             actions.extend(self.feed());
         }
+        // A leader that passes the lead on falls back to an older lease, but its watchdog goes by the latest one.
+        let latest_lease = lease.max(self.fed_until.saturating_sub(grace));
         if now.ms < lease {
             if self.seal.is_open() && self.announced.is_some() {
                 self.announced = None;
                 actions.push(Action::Reset(None));
                 actions.push(Action::Log("this host has a lease again and is not reset".into()));
             }
-        } else if self.announced.is_none() {
-            let left = (lease + grace + ms(watchdog.timeout)).saturating_sub(now.ms);
+        } else if self.announced.is_none() && now.ms >= latest_lease {
+            let left = (latest_lease + grace + ms(watchdog.timeout)).saturating_sub(now.ms);
             let reason = blocked.unwrap_or_else(|| "the leader does not answer".into());
             let reset = Reset { by: now.unix + left.div_ceil(1000), why: format!("no lease: {reason}") };
             let by = utc(reset.by);
