@@ -51,7 +51,8 @@ impl View {
         member.has_left() || announcement.is_some_and(|entry| entry.value == departure_value(member))
     }
 
-    /// Notes about the nodes that are away after an orderly shutdown. One that holds something has another note.
+    /// A note for each node that has shut down in an orderly way and is still away. The fencer writes the notes for a node
+    /// that has a lock, a key or an armed watchdog.
     pub(crate) fn departure_notes(&self, now: Now) -> Vec<Note> {
         let mut notes = Vec::new();
         for (&node, member) in &self.state.members {
